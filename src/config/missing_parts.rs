@@ -241,7 +241,7 @@ fn describe_unblocked_listener(
     ))
 }
 
-/// Suggests once that the limits of a cluster count over all peers.
+/// Warns once of the limits that a settings file leaves without `count`: those with a small burst.
 pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &PeerSettings) {
     if peer.cluster.is_none() {
         return;
@@ -250,8 +250,8 @@ pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &PeerSettings) {
     let routes = peer.catalog.routes().iter().filter(|route| route.enabled);
     let mut keys = routes.flat_map(limit_keys);
     if let Some(key) = keys.find(|key| !reader.is_written(&format!("{key}.count"))) {
-        let message = "each peer counts for itself, so all together let more through; add count = \"cluster\" to each \
-                       limit, or count = \"peer\" if that is intended";
+        let message = "with such a small burst, each peer counts for itself, so all together let more through; add \
+                       count = \"cluster\", or count = \"peer\" if that is intended";
         reader.warn(&key, message);
     }
 }

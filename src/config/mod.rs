@@ -26,6 +26,7 @@ mod finding;
 pub(crate) mod fuzzing;
 mod geoip;
 mod hosts;
+pub(crate) mod limit_counts;
 mod listener_parts;
 mod loaded;
 mod missing_parts;
@@ -149,6 +150,7 @@ fn read_document(
     let sites = sites::expand(&mut reader, &mut root);
     let own_items = shared::take_own_items(&mut reader, &mut root);
     short_forms::expand(&mut root);
+    limit_counts::complete_file(&mut root);
 
     let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
         FileSections::read(s, &sources.machine, parts, &program.cluster)

@@ -39,6 +39,7 @@ mod identity;
 mod import;
 mod inherited_api;
 mod layering;
+mod limit_counts;
 mod limits;
 mod links;
 mod listeners;

@@ -177,7 +177,7 @@ fn a_site_begins_with_its_state_and_pages_cover_all_peers() {
         ">Paths</h2>",
         "Redirect to http://shop.test/new",
         "/ except /old",
-        "Requests: 100/s per client, at each peer",
+        "Requests: 100/s per client, over all peers",
         ">Certificate</h2>",
         ">Maintenance</h2>",
         "GET /cart",

@@ -18,6 +18,7 @@ use crate::api::catalog::{CatalogRequest, DiffCatalog, DiffResponse, GetCatalog,
 use crate::api::client::{CliError, RequestArgs, confirm, format_count, format_warnings, report_progress, secret_file};
 use crate::api::election::GetLeader;
 use crate::api::settings::rollout::PeerSurvey;
+use crate::config::limit_counts;
 
 /// Number of secrets in one request, which stays below the limit of the API even if all have the largest size.
 const SECRETS_PER_REQUEST: usize = 24;
@@ -217,10 +218,11 @@ pub(crate) struct RestoreArgs {
 /// something, and writes the changes.
 pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let request = &args.request;
-    let backup = read_file(&args.file)?;
+    let mut backup = read_file(&args.file)?;
     let api = &request.api;
     let cluster_state = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
     let current_catalog = api.call(&GetCatalog {}).await?.read()?;
+    limit_counts::keep_meaning(&mut backup.catalog, &cluster_state.catalog);
 
     let diff_request = DiffCatalog {
         body: CatalogRequest::new(backup.catalog.clone()),

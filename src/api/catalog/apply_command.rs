@@ -7,6 +7,7 @@ use clap::Args;
 use evenkeel_cluster::catalog::{
     CatalogDiff, Etag, JsonObject, TEXT_BYTES_MAX, TEXT_NOT_STORED, WriteReceipt, site_checks,
 };
+use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
 
 use super::command::{add_warnings, confirmation_prompt, fetch_text, find_text_warning, written_text};
@@ -18,7 +19,7 @@ use super::{CatalogRequest, DiffCatalog, GetCatalog, PutCatalog};
 use crate::api::client::{ApiConnection, CliError, RequestArgs, confirm, describe_revision, format_warnings};
 use crate::api::health::GetDetailedHealth;
 use crate::api::settings::rollout::PeerSurvey;
-use crate::config::{self, CatalogSections, SitePlaces, SkippedSection, catalog_text};
+use crate::config::{self, CatalogSections, SitePlaces, SkippedSection, catalog_text, limit_counts};
 
 /// Exit code of `catalog diff --exit-code` for a file that differs. Errors have 1 and 64.
 const DIFFERS: u8 = 2;
@@ -284,7 +285,7 @@ impl PreparedFile {
 /// Reads the catalog sections of a settings file.
 async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
     let CatalogSections {
-        desired,
+        mut desired,
         sites,
         skipped,
         text,
@@ -293,6 +294,9 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
     let stored = request.api.call(&GetCatalog {}).await?.read()?;
 
     let mut warnings = describe_skipped(&skipped, request).await;
+    // Unlike other writes, a file also gives the default to the limits that are stored without it.
+    let level = stored.level.unwrap_or(CatalogLevel::V0_3);
+    limit_counts::complete_catalog(&mut desired, &JsonObject::new(), level);
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
     warnings.extend(describe_lockouts(&stored.desired, &desired));
 

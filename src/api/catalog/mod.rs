@@ -57,7 +57,7 @@ use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
     rfc3339_from_ms, run_blocking,
 };
-use crate::config::warn_of_shared_bypasses;
+use crate::config::{limit_counts, warn_of_shared_bypasses};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -226,7 +226,10 @@ impl CatalogRequest {
         }
     }
 
-    fn into_desired(self) -> Result<JsonObject, ApiError> {
+    fn into_desired(mut self, handles: &Handles) -> Result<JsonObject, ApiError> {
+        let level = common_level(&handles.state());
+        limit_counts::complete_catalog(&mut self.desired, handles.catalog.applied().desired(), level);
+
         let error = |key| {
             ApiError::bad_body(format!(
                 "Unexpected key {key:?} outside of `desired`. Move it into `desired`."
@@ -255,7 +258,7 @@ impl Operation for PutCatalog {
 
     async fn run(mut self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let text = self.body.take_text().await?;
-        let desired = self.body.into_desired()?;
+        let desired = self.body.into_desired(&call.handles)?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
 
@@ -307,7 +310,7 @@ impl Operation for DiffCatalog {
     type Response = DiffResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let desired = Arc::new(self.body.into_desired()?);
+        let desired = Arc::new(self.body.into_desired(&call.handles)?);
         let applied = call.handles.catalog.applied();
         let deadline = sys::now() + authors::SEARCH_TIME_MAX;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use axum::http::{HeaderValue, StatusCode, header};
 use evenkeel_cluster::catalog::{
-    AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
-    hide_resource_secrets, list_resources,
+    AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, common_level,
+    find_resource, hide_resource_secrets, list_resources,
 };
 use evenkeel_control::failover::OperationAction;
 use evenkeel_core::model::Server;
@@ -19,6 +19,7 @@ use crate::api::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, endpoints_of, parse_node_id,
 };
 use crate::config::descriptions::descriptions;
+use crate::config::limit_counts;
 use crate::peer::Handles;
 
 /// The paths of the list and of one resource, for each kind except nodes.
@@ -156,7 +157,7 @@ async fn create(
     let change = CatalogChange::Put {
         name: name.clone(),
         pool,
-        content,
+        content: complete_limits(&call.handles, &name, content),
         mode: PutMode::Create,
     };
     let mut written = call.write(change).await?;
@@ -233,7 +234,7 @@ async fn put(
     let change = CatalogChange::Put {
         name: name.clone(),
         pool,
-        content,
+        content: complete_limits(&call.handles, &name, content),
         mode,
     };
     let written = call.write(change).await?;
@@ -242,6 +243,15 @@ async fn put(
     let was_repeated = written.etag.is_none();
     let created = written.created || (was_repeated && find_resource(old_catalog.desired(), &name).is_none());
     Ok(with_resource_headers(call, &name, WriteReceipt { created, ..written }))
+}
+
+/// Returns the content of a resource with the default `count` in its new limits.
+fn complete_limits(handles: &Handles, name: &ResourceName, mut content: JsonObject) -> JsonObject {
+    if name.kind == ResourceKind::Route {
+        let level = common_level(&handles.state());
+        limit_counts::complete_route(&name.id, &mut content, handles.catalog.applied().desired(), level);
+    }
+    content
 }
 
 /// Sets the head of the response to a write. Its `ETag` is that of the resource, for `If-Match` in the next request.

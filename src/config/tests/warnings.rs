@@ -314,7 +314,7 @@ fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
             r#"
             [[route]]
             name = "{name}"
-            then = {{ rate_limit = {{ rate = "1/s"{count} }} }}
+            then = {{ rate_limit = {{ rate = "30/s", burst = 2{count} }} }}
             "#
         )
     };

@@ -41,6 +41,14 @@ impl Gcra {
         }
     }
 
+    /// Returns the same rate with a burst of at least this number of requests.
+    pub(super) fn with_burst_min(self, requests: u32) -> Self {
+        Self {
+            tolerance_ns: self.tolerance_ns.max(self.cost(requests)),
+            ..self
+        }
+    }
+
     /// Returns the time of the rate that this number of requests uses.
     pub(super) fn cost(self, requests: u32) -> u64 {
         self.interval_ns.saturating_mul(requests.into())

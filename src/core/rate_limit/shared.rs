@@ -107,7 +107,12 @@ impl Limiter {
     }
 
     pub(super) fn gcra(&self, limit: &RateLimit) -> Gcra {
-        Gcra::new(limit).at_one_of(if limit.policy.is_shared { self.peers() } else { 1 })
+        let gcra = Gcra::new(limit);
+        let peers = self.peers();
+        if !limit.policy.is_shared || peers <= 1 {
+            return gcra;
+        }
+        gcra.at_one_of(peers).with_burst_min(limit.rate().shared_burst_min())
     }
 
     pub(super) fn pass_shared(&self, key: SharedKey, limit: &RateLimit, now: Instant) -> Result<(), Duration> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogSource, CatalogText, CatalogWriteError, Etag, JsonObject,
-    WriteReceipt,
+    WriteReceipt, common_level,
 };
 use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin};
 use evenkeel_core::sys;
@@ -152,6 +152,7 @@ impl EditText {
         let stored = StoredCatalog {
             desired: applied.desired(),
             text: stored_text.as_deref(),
+            level: common_level(&handles.state()),
         };
         let mut plan = stored
             .plan_edit(&self.base, &self.source)

@@ -3,18 +3,20 @@
 use evenkeel_cluster::catalog::{
     CatalogDiff, Etag, JsonObject, ManagedState, compare_documents, hide_secrets, site_checks,
 };
-use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin};
+use evenkeel_core::settings::{CatalogLevel, DocumentError, DocumentFault, ValueOrigin};
 use serde_json::{Value, json};
 
 use super::merge::CatalogMerge;
 use crate::api::catalog::items::{CatalogItems, ItemPlace};
 use crate::config::catalog_text::{self, TextConflict, TextPlace};
-use crate::config::{LongFormCheck, SitePlaces};
+use crate::config::{LongFormCheck, SitePlaces, limit_counts};
 
 /// The catalog in use, with its text.
 pub(super) struct StoredCatalog<'c> {
     pub(super) desired: &'c JsonObject,
     pub(super) text: Option<&'c str>,
+    /// The level that all peers understand.
+    pub(super) level: CatalogLevel,
 }
 
 /// The result of an edit whose conflicts are all overruled.
@@ -51,17 +53,12 @@ struct OutdatedEdit {
     wanted: CatalogItems,
 }
 
-/// Returns the catalog that an earlier text stands for. It serves only for comparisons.
-fn expand(text: &str) -> Result<JsonObject, DocumentError> {
-    Ok(catalog_text::read_with("text", text, LongFormCheck::Skip)?.desired)
-}
-
 impl StoredCatalog<'_> {
     /// Plans the edit that has turned `base` into `source`. The resulting catalog is not checked yet.
     pub(super) fn plan_edit(&self, base: &str, source: &str) -> Result<EditPlan, DocumentError> {
         // Without a stored text, all that has happened since `base` counts as changes through the API.
         let before = self.text.unwrap_or(base);
-        let expanded = expand(before);
+        let expanded = self.expand(before);
         let is_only_change = before == base && expanded.as_ref().is_ok_and(|expanded| expanded == self.desired);
 
         // The check of the resulting catalog covers the text, unless the changes of others can hide its errors.
@@ -77,14 +74,16 @@ impl StoredCatalog<'_> {
         if before != base {
             let merged = catalog_text::merge(base, &edited.text, before);
             conflicts.extend(merged.conflicts.into_iter().map(PlannedConflict::from_text));
+            limit_counts::complete_catalog(&mut edited.desired, self.desired, self.level);
             outdated = Some(OutdatedEdit {
-                seen: CatalogItems::new(expand(base).unwrap_or_default()),
+                seen: CatalogItems::new(self.expand(base).unwrap_or_default()),
                 wanted: CatalogItems::new(edited.desired),
             });
             edited = catalog_text::read("text with the changes of others", &merged.text)?;
         }
 
         reject_empty(&edited.desired)?;
+        limit_counts::complete_catalog(&mut edited.desired, self.desired, self.level);
         let mut plan = EditPlan {
             lines: catalog_text::changed_lines(before, &edited.text),
             text: edited.text,
@@ -135,9 +134,16 @@ impl StoredCatalog<'_> {
     pub(super) fn difference_to(&self, text: &str) -> Result<CatalogDiff, DocumentError> {
         Ok(compare_documents(
             self.desired,
-            &expand(text)?,
+            &self.expand(text)?,
             &ManagedState::default(),
         ))
+    }
+
+    /// Returns the catalog that an earlier text stands for in this cluster. It serves only for comparisons.
+    fn expand(&self, text: &str) -> Result<JsonObject, DocumentError> {
+        let mut desired = catalog_text::read_with("text", text, LongFormCheck::Skip)?.desired;
+        limit_counts::complete_catalog(&mut desired, self.desired, self.level);
+        Ok(desired)
     }
 
     /// Describes the conflicts of a merge that has resulted in `merged`, without secrets.

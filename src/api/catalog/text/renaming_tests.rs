@@ -26,7 +26,7 @@ fn text(hosts: SiteHosts) -> String {
     for (site, [first, second]) in hosts.into_iter().enumerate() {
         text += &format!(
             "[[site]]\nhost = ['h{first}.test', 'h{second}.test']\nhttps = false\n\
-             nodes = ['10.0.{site}.1:80', '10.0.{site}.2:80']\nrate_limit.rate = '1{site}/s'\n"
+             nodes = ['10.0.{site}.1:80', '10.0.{site}.2:80']\nrate_limit = {{ rate = '1{site}/s', count = 'peer' }}\n"
         );
     }
     text

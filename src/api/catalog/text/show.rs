@@ -1,6 +1,6 @@
 //! Returns the text of a revision, and how the catalog differs from it.
 
-use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject};
+use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject, common_level};
 use evenkeel_core::model::Revision;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -89,6 +89,7 @@ impl TextResponse {
         let stored = StoredCatalog {
             desired,
             text: text.as_deref(),
+            level: common_level(&handles.state()),
         };
         let mut response = Self {
             revision,

@@ -4,6 +4,7 @@ use evenkeel_cluster::catalog::{
     CatalogBody, CatalogChange, CatalogText, CatalogWrite, JsonObject, PutMode, ResourceKind, ResourceName, TextChange,
     WriteEffect, find_resource, list_resources,
 };
+use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
 
 use super::plan::{ConflictCause, EditPlan, StoredCatalog};
@@ -76,6 +77,7 @@ impl EditedCatalog {
         StoredCatalog {
             desired: &self.0.desired,
             text,
+            level: CatalogLevel::OWN,
         }
     }
 
@@ -141,7 +143,7 @@ fn renaming_a_site_conflicts_with_a_weight_and_with_a_deleted_node() {
 
 #[test]
 fn a_deleted_route_returns_under_a_new_name_only_through_a_conflict() {
-    let base = SITE.replace("'a.test'", "['a.test', 'www.a.test']") + "rate_limit.rate = '5/s'\n";
+    let base = SITE.replace("'a.test'", "['a.test', 'www.a.test']") + "rate_limit = { rate = '5/s', count = 'peer' }\n";
     let swapped = base.replace("'a.test', 'www.a.test'", "'www.a.test', 'a.test'");
     let renamed = base.replace("a.test", "b.test");
 
@@ -306,4 +308,21 @@ fn sections_outside_the_catalog_are_never_stored() {
 
     catalog.apply(expand(WEB), foreign);
     assert_eq!(catalog.text(), None);
+}
+
+#[test]
+fn an_edit_keeps_the_meaning_of_a_stored_limit_unless_it_writes_the_count() {
+    let base = format!("{SITE}rate_limit.rate = '7/m'\n");
+    let catalog = EditedCatalog::new(&base);
+    let count_after = |line: &str, key: &str| {
+        let plan = catalog.plan(&base, &format!("{base}{line}\n"));
+        assert!(plan.conflicts.is_empty(), "{line}");
+        let routes = list_resources(&plan.desired, ResourceKind::Route);
+        let limit = routes.iter().find_map(|(_, _, route)| route["then"].get(key));
+        limit.unwrap()["count"].clone()
+    };
+
+    assert_eq!(count_after("rate_limit.burst = 4", "rate_limit"), Value::Null);
+    assert_eq!(count_after("rate_limit.count = 'cluster'", "rate_limit"), "cluster");
+    assert_eq!(count_after("connection_limit.max = 4", "connection_limit"), "cluster");
 }

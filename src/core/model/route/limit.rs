@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::model::FieldName;
 use crate::model::bounds::{BURST_REFILL_MAX, CONNECTION_LIMIT_MAX, RATE_MAX};
 use crate::settings::{
-    Choice, SectionReader, SettingType, Text, ValueError, duration, inline, integer, parse_text, quote, section,
+    CatalogLevel, Choice, SectionReader, SettingType, Text, ValueError, duration, inline, integer, parse_text, quote,
+    section,
 };
 
 /// The part of a request by which a rate limit or connection limit counts. Each value of this part, such as each client
@@ -132,6 +133,12 @@ impl Rate {
             .unwrap_or(NonZeroU32::MIN)
     }
 
+    /// Returns the least burst with which several peers can count together: the requests of half a second. Peers learn
+    /// of each other's requests in batches, which would exceed a smaller one.
+    pub fn shared_burst_min(self) -> u32 {
+        self.burst().get() / 2
+    }
+
     /// Returns the greatest burst that refills within [`BURST_REFILL_MAX`] at this rate.
     pub fn burst_max(self) -> u32 {
         let most = BURST_REFILL_MAX.as_nanos() / self.interval().as_nanos().max(1);
@@ -175,7 +182,8 @@ section! {
         /// Number of requests allowed in a period.
         rate: Rate = Rate::SETTING.required("10/s"),
         /// Number of requests that may come at once after a pause. With 1, the rate is never exceeded, not even for a
-        /// moment. The rate must allow this number within a day.
+        /// moment. The rate must allow this number within a day. Peers that count together allow at least the requests
+        /// of half a second.
         burst: NonZeroU32 = integer(1, RATE_MAX.into())
             .optional("the requests of one second, at least 1")
             .then(|burst, _| burst.or(rate.map(Rate::burst))),
@@ -183,7 +191,10 @@ section! {
         /// are reset.
         status: u16 = integer(400, 599).default_value(LIMITED_STATUS_DEFAULT),
         /// The peers that count together, and the ban of clients.
-        policy: LimitPolicy = inline(|s| LimitPolicy::read(s, per.as_ref())),
+        policy: LimitPolicy = inline(|s| {
+            let has_small_burst = rate.zip(burst).is_some_and(|(rate, burst)| burst.get() < rate.shared_burst_min());
+            LimitPolicy::read(s, per.as_ref(), has_small_burst)
+        }),
     }
     check: Self::check
 }
@@ -193,15 +204,6 @@ impl RateLimit {
         if self.burst.get() > self.rate.burst_max() {
             let hint = format!("write at most {} at {}", self.rate.burst_max(), self.rate);
             s.error("burst", LimitError::Refill.to_string(), &hint);
-        }
-        let least = self.rate.burst().get() / 2;
-        if self.policy.is_shared && self.burst.get() < least {
-            let why = "peers learn of each other's requests in batches, which would exceed this burst";
-            s.error(
-                "burst",
-                why,
-                &format!("write at least {least}, the requests of half a second"),
-            );
         }
     }
 
@@ -253,7 +255,7 @@ section! {
         /// are reset.
         status: u16 = integer(400, 599).default_value(LIMITED_STATUS_DEFAULT),
         /// The peers that count together, and the ban of clients.
-        policy: LimitPolicy = inline(|s| LimitPolicy::read(s, per.as_ref())),
+        policy: LimitPolicy = inline(|s| LimitPolicy::read(s, per.as_ref(), false)),
     }
 }
 
@@ -262,10 +264,13 @@ const COUNT: Choice<bool> = Choice::new(&[("peer", false), ("cluster", true)]);
 section! {
     /// The keys that both kinds of limits have for a cluster.
     #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-    pub struct LimitPolicy(per: Option<&LimitKeySource>) {
+    pub struct LimitPolicy(per: Option<&LimitKeySource>, has_small_burst: bool) {
         /// `peer`: each peer counts only its own requests. `cluster`: the limit applies to all peers together, which
         /// tell each other their counts five times a second. See docs/manual/limits.md.
-        is_shared: bool = COUNT.default("peer").named("count"),
+        is_shared: bool = COUNT
+            .derived_default(false, "\"cluster\", which is added when the limit is written")
+            .since_if(CatalogLevel::V0_4, if has_small_burst { |is_shared| *is_shared } else { |_| false })
+            .named("count"),
         /// Bans a client that exceeds the limit for this time: all peers reject all its requests and connections.
         /// Peers, nodes, loopback addresses and `trusted_proxies` are never banned.
         ban: Option<Duration> = duration("1s", "30d")
