@@ -36,6 +36,7 @@ mod http;
 mod listen;
 mod listener_counters;
 mod log_limit;
+mod login_grant;
 mod mqtt;
 mod pick;
 mod pick_source;

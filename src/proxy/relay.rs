@@ -39,6 +39,8 @@ pub(crate) enum RelayEnd {
     Behind,
     /// The connection was closed so that its client uses another node: this one had more than its share, or is down.
     Moved,
+    /// The user has lost access.
+    Revoked,
     /// The first bytes of the client are not for this node alone. They are still in the input buffer of the client, and
     /// both sides stay open.
     Withheld,

@@ -11,27 +11,33 @@ use evenkeel_core::view::View;
 use zeroize::Zeroizing;
 
 use super::error::ProxyError;
+use crate::login_grant::LoginGrant;
 use crate::settings::ForwardProxySettings;
 use crate::worker::Worker;
 
 /// The user name and the password of a client, if it has sent them.
 pub(super) type ClientLogin = Option<(String, Zeroizing<String>)>;
 
-/// The exit that a user name asks for.
+/// The exit that a user name asks for, and the login that permits it.
 #[derive(Debug, Default)]
 pub(super) struct ExitChoice {
     pub(super) region: Option<RegionName>,
     pub(super) session: Option<u64>,
+    pub(super) grant: Option<LoginGrant>,
 }
 
 impl ExitChoice {
-    fn from_name(ProxyUserName { user, region, session }: ProxyUserName<'_>) -> Result<Self, ProxyError> {
+    fn from_name(
+        ProxyUserName { user, region, session }: ProxyUserName<'_>,
+        grant: Option<LoginGrant>,
+    ) -> Result<Self, ProxyError> {
         let region = region.map(|region| region.to_ascii_lowercase().parse()).transpose();
         // All releases have to compute the same hash.
         let session = session.map(|session| hash_bytes(format!("{user}:{session}").as_bytes()));
         Ok(Self {
             region: region.map_err(|_| ProxyError::BAD_USER_NAME)?,
             session,
+            grant,
         })
     }
 }
@@ -52,8 +58,9 @@ pub(super) async fn authenticate(
     };
 
     let name = ProxyUserName::parse(&name);
+    let mut grant = None;
     if !settings.users.is_empty() {
-        worker
+        let hash = worker
             .shared
             .logins
             .check_password(UserKind::Proxy, name.user, password, client)
@@ -61,6 +68,7 @@ pub(super) async fn authenticate(
         if !is_named_in(name.user, &settings.users) {
             return Err(ProxyError::NO_ACCESS);
         }
+        grant = Some(LoginGrant::Password(UserKind::Proxy, name.user.to_owned(), Some(hash)));
     }
 
     // Any exit would do for such a name, so its traffic would leave from another country without a notice.
@@ -71,7 +79,7 @@ pub(super) async fn authenticate(
     if is_misspelled {
         return Err(ProxyError::BAD_USER_NAME);
     }
-    ExitChoice::from_name(name)
+    ExitChoice::from_name(name, grant)
 }
 
 /// Returns the regions that have nodes.

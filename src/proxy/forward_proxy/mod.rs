@@ -43,7 +43,8 @@ use crate::first_bytes::Arrival;
 use crate::http::message::RequestHead;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::relay::{RelayLimits, RelayedBytes, relay};
+use crate::login_grant::{LoginGrant, run_while_granted};
+use crate::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use crate::request_limits::check_limits;
 use crate::settings::ForwardProxySettings;
 use crate::stream::{AbortOnClose, Stream};
@@ -136,7 +137,9 @@ impl ProxyConnection<'_> {
         // A tunnel may stay open for hours, and does not need this memory.
         drop(request.destination);
 
-        self.transfer(client, request.plain.as_ref(), outbound, log_guard).await
+        let grants = request.grant.as_slice();
+        self.transfer(client, request.plain.as_ref(), grants, outbound, log_guard)
+            .await
     }
 
     /// Reads the request and checks its login. A client that takes longer than [`REQUEST_TIMEOUT`] counts as gone.
@@ -151,6 +154,7 @@ impl ProxyConnection<'_> {
         &self,
         client: &mut ProxyClient<'_>,
         plain: Option<&RequestHead>,
+        grants: &[LoginGrant],
         mut outbound: Outbound,
         log_guard: &mut ConnectionLogGuard<'_>,
     ) -> Result<(), ProxyError> {
@@ -176,7 +180,23 @@ impl ProxyConnection<'_> {
                 Some(picked) if !outbound.is_tunnel => Some(&picked.pool().settings().exit),
                 _ => None,
             };
-            plain::forward(client, server, request, http_proxy, &limits, &count_up, &count_down).await?
+            let ended = {
+                let forwarding = pin!(plain::forward(
+                    client,
+                    server,
+                    request,
+                    http_proxy,
+                    &limits,
+                    &count_up,
+                    &count_down
+                ));
+                run_while_granted(self.worker, grants, forwarding).await
+            };
+            if ended.is_none() {
+                // Otherwise the client could take a part of the response for the whole.
+                client.stream.io.abort_on_close();
+            }
+            ended.transpose()?
         } else {
             if !client.confirm_tunnel(&outbound.first_bytes).await {
                 return Err(ProxyError::GONE);
@@ -184,8 +204,10 @@ impl ProxyConnection<'_> {
             let ProxyClient {
                 stream, timer, buffers, ..
             } = client;
-            relay(stream, server, timer, limits, buffers, &count_up, &count_down).await
+            let relaying = pin!(relay(stream, server, timer, limits, buffers, &count_up, &count_down));
+            run_while_granted(self.worker, grants, relaying).await
         };
+        let ended = ended.unwrap_or(RelayEnd::Revoked);
 
         log_guard.record_end(self.relayed, ended.into());
         count_relay_end(self.listener, node, ended);

@@ -17,6 +17,7 @@ use crate::deadline_timer::DeadlineTimer;
 use crate::first_bytes::read_ahead;
 use crate::http::encoded_message::write_while_read;
 use crate::http::message::{Method, RequestHead};
+use crate::login_grant::LoginGrant;
 use crate::stream::{BufferedStream, Stream};
 
 /// Upper limit for one read. The caller has a shorter one for all of them.
@@ -31,6 +32,8 @@ pub(super) struct ProxyRequest {
     pub(super) session: Option<u64>,
     /// The head of a plain proxy request; `None`: the client wants a tunnel.
     pub(super) plain: Option<RequestHead>,
+    /// `None` at a listener without users.
+    pub(super) grant: Option<LoginGrant>,
 }
 
 /// The protocol of a client, and the step that it waits for.
@@ -83,6 +86,7 @@ impl<'w> ProxyClient<'w> {
             },
             session: choice.session,
             plain,
+            grant: choice.grant,
         })
     }
 

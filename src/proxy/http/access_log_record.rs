@@ -223,6 +223,7 @@ impl From<RelayEnd> for ExchangeEnd {
             RelayEnd::Demoted => Self::Demoted,
             RelayEnd::Behind => Self::Behind,
             RelayEnd::Moved => Self::Moved,
+            RelayEnd::Revoked => Self::Refused,
         }
     }
 }

@@ -1,14 +1,17 @@
 //! A request from its head to its record: its steps, its reply, and what is counted and logged.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::pin::pin;
 
 use evenkeel_core::sys;
 
 use super::access_log_record::{self, AccessLogGuard};
 use super::client_connection::{ClientConnection, ConnectionAction};
-use super::reply::send_reply;
+use super::reply::{Reply, send_reply};
 use super::request_steps::run_steps;
 use super::{grpc, login, mirror};
+use crate::access_log::ExchangeEnd;
+use crate::login_grant::run_while_granted;
 
 /// Handles the request whose head `connection` has read, and records it. An upgraded connection is recorded when it
 /// ends.
@@ -33,7 +36,11 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
         reply
     };
 
-    let next = send_reply(connection, reply).await;
+    let next = if connection.exchange.routed.grants.is_empty() {
+        send_reply(connection, reply).await
+    } else {
+        Box::pin(send_reply_to_user(connection, reply)).await
+    };
     let ClientConnection { context, exchange, .. } = connection;
     if matches!(next, ConnectionAction::Tunnel(..)) {
         // The upgraded connection keeps its concurrency permits.
@@ -45,4 +52,18 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
         access_log_record::record_request(context, exchange);
     }
     next
+}
+
+/// Sends the reply to a user who has logged in, and cuts it off if that user loses access meanwhile.
+async fn send_reply_to_user(connection: &mut ClientConnection<'_>, reply: Reply) -> ConnectionAction {
+    let worker = connection.context.worker;
+    let grants = std::mem::take(&mut connection.exchange.routed.grants);
+    let next = run_while_granted(worker, &grants, pin!(send_reply(connection, reply))).await;
+
+    // A tunnel needs them again.
+    connection.exchange.routed.grants = grants;
+    next.unwrap_or_else(|| {
+        connection.exchange.record(|note| note.end = ExchangeEnd::Refused);
+        ConnectionAction::Abort
+    })
 }

@@ -1,5 +1,6 @@
 //! Relays bytes between a client and a node after a change of protocol, for example to WebSocket.
 
+use std::pin::pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,6 +10,7 @@ use super::access_log_record::{AccessLogGuard, record_request};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
+use crate::login_grant::run_while_granted;
 use crate::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use crate::stream::{BufferedStream, Stream};
 
@@ -55,24 +57,37 @@ pub(super) async fn relay_tunnel(
     };
 
     let guard = AccessLogGuard::new(&mut connection);
-    let ClientConnection { client, timer, .. } = &mut *guard.0;
-    let ended = relay(
+    let ClientConnection {
         client,
-        &mut node,
         timer,
-        limits,
-        &worker.buffers,
-        &count_up,
-        &count_down,
-    )
-    .await;
+        exchange,
+        ..
+    } = &mut *guard.0;
+    let ended = {
+        let relaying = pin!(relay(
+            client,
+            &mut node,
+            timer,
+            limits,
+            &worker.buffers,
+            &count_up,
+            &count_down
+        ));
+        let ended = run_while_granted(worker, &exchange.routed.grants, relaying).await;
+        ended.unwrap_or(RelayEnd::Revoked)
+    };
 
     match ended {
         RelayEnd::Idle => increment(&listener.failures.timeouts_tunnel_idle),
         RelayEnd::Drained => count_closed_by_drain(listener, &picked.node().live),
         RelayEnd::Moved => increment(&listener.failures.connections_moved),
-        // The others only occur on listeners with a role, which do not use HTTP.
-        RelayEnd::Closed | RelayEnd::Broken | RelayEnd::Demoted | RelayEnd::Behind | RelayEnd::Withheld => {}
+        // The last three only occur on listeners with a role, which do not use HTTP.
+        RelayEnd::Closed
+        | RelayEnd::Broken
+        | RelayEnd::Revoked
+        | RelayEnd::Demoted
+        | RelayEnd::Behind
+        | RelayEnd::Withheld => {}
     }
 
     let ClientConnection { context, exchange, .. } = &mut *guard.0;

@@ -184,7 +184,7 @@ pub(crate) fn count_relay_end(listener: &OpenListener, node: Option<&NodeActivit
         RelayEnd::Demoted => increment(&listener.failures.demotions_cut),
         RelayEnd::Behind => increment(&listener.failures.lags_cut),
         RelayEnd::Moved => increment(&listener.failures.connections_moved),
-        RelayEnd::Closed | RelayEnd::Broken | RelayEnd::Withheld => {}
+        RelayEnd::Closed | RelayEnd::Broken | RelayEnd::Revoked | RelayEnd::Withheld => {}
     }
 }
 

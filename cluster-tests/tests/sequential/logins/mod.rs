@@ -5,6 +5,7 @@ mod forward_auth;
 mod openid;
 mod passwords;
 mod providers;
+mod removed_users;
 mod site_form;
 mod tokens;
 

@@ -34,6 +34,7 @@ use super::site_api::is_for_api;
 use super::status_reply::StatusReply;
 use crate::dashboard_request::{DashboardRole, DashboardUser};
 use crate::listener_counters::increment;
+use crate::login_grant::LoginGrant;
 
 pub(super) use cookies::remove_own_cookies;
 pub(super) use password::read_form;
@@ -77,6 +78,7 @@ pub(super) async fn authenticate(
     let dashboard_route = exchange.routed.decision.dashboard().map(|route| &route.name);
     let mut dashboard_user = None;
     let mut passed: Vec<(&Login, Identity)> = Vec::new();
+    let mut grants = Vec::new();
     let mut is_preflight = false;
 
     for route in exchange.routed.decision.routes() {
@@ -109,8 +111,14 @@ pub(super) async fn authenticate(
                 client: visit.client,
             });
         }
+        if login.oidc.is_none() && login.jwt.is_none() {
+            let hash = visit.logins().password_hash(UserKind::Site, &identity.name);
+            grants.push(LoginGrant::Password(UserKind::Site, identity.name.clone(), hash));
+        }
+        grants.push(LoginGrant::Route(route.name.clone(), identity.clone()));
         passed.push((login, identity));
     }
+    exchange.routed.grants = grants;
     exchange.routed.is_preflight = is_preflight;
 
     replace_credentials(

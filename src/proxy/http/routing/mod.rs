@@ -31,6 +31,7 @@ use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::listen::OpenListener;
+use crate::login_grant::LoginGrant;
 use crate::settings::HttpSettings;
 use crate::tcp::routing::{find_address_region, find_passthrough};
 pub(crate) use field_edits::FieldEdits;
@@ -54,6 +55,8 @@ pub(crate) struct RoutingResult {
     pub(crate) has_logins: bool,
     /// True if a route requires a login or external authorization.
     pub(crate) requires_authorization: bool,
+    /// The reasons why the request has passed its logins.
+    pub(crate) grants: Vec<LoginGrant>,
     /// The routes that protect the `fallback` file, but not the path of the request. They apply if that file is sent.
     pub(crate) fallback_protections: Vec<FileProtection>,
     /// The logins and checks in `decision` that the request has only because of the file that it gets.
@@ -102,6 +105,7 @@ impl Default for RoutingResult {
             lacks_claims: false,
             has_logins: false,
             requires_authorization: false,
+            grants: Vec::new(),
             fallback_protections: Vec::new(),
             file_protections: Vec::new(),
             is_ambiguous: false,
