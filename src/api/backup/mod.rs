@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{Author, CatalogChange, CatalogWriteError, JsonObject};
-use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, USER_PREFIX};
+use evenkeel_cluster::shared_entries::{BOUND_NAME_PREFIX, EntryChange, EntryScope, USER_PREFIX};
 use evenkeel_control::certificates::is_lasting_entry;
 use evenkeel_core::model::{Cidr, PeerId, RegionName};
 use evenkeel_core::sys;
@@ -68,7 +68,7 @@ struct BackupBan {
 
 /// Tokens do not belong in a backup, because a restore would bring back those that were revoked since.
 fn belongs_in_backup(name: &str) -> bool {
-    name.starts_with(USER_PREFIX) || is_lasting_entry(name)
+    name.starts_with(USER_PREFIX) || name.starts_with(BOUND_NAME_PREFIX) || is_lasting_entry(name)
 }
 
 fn require_secrets(handles: &Handles) -> Result<(), ApiError> {

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_cluster::shared_entries::USER_PREFIX;
+use evenkeel_cluster::shared_entries::{BOUND_NAME_PREFIX, USER_PREFIX};
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
 use evenkeel_core::model::{RegionName, sanitize_line};
 use serde::Serialize;
@@ -48,6 +48,8 @@ impl RestorePlan {
             let existing = current_secrets.get(secret.name.as_str()).copied();
             match secret.user_name() {
                 Some(user) => plan.add_user_if_different(user, secret, existing),
+                // A name that was released since, or has another owner, does not go back to its earlier account.
+                None if secret.name.starts_with(BOUND_NAME_PREFIX) && existing.is_some() => {}
                 None => plan.add_secret_if_preferred(secret, existing),
             }
         }

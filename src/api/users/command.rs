@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use evenkeel_core::login::UserLine;
 use evenkeel_core::sys::{decode_text, read_bounded};
 
-use super::{ListUsers, RemoveUser, SetUsers, UserResponse, UsersChangeResponse};
+use super::{ListUsers, ReleaseName, RemoveUser, SetUsers, UserResponse, UsersChangeResponse};
 use crate::api::client::terminal::hash_new_password;
 use crate::api::client::{CliError, Column, RequestArgs, format_list};
 use crate::api::operation::join_values;
@@ -50,6 +50,15 @@ enum UsersCommand {
     },
     /// Remove a user at all peers
     Remove(OneUserArgs),
+    /// Let another account of an OpenID provider log in with a name
+    #[command(after_help = "A name belongs to the first account that logs in with it, and after this to the next one.")]
+    Release {
+        /// The user's name
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -103,6 +112,11 @@ pub(crate) async fn users(args: &UsersArgs, color: bool) -> Result<(), CliError>
             list.request
                 .show(&operation, |change| change_text(&change, &format!("Removed {name}")))
                 .await
+        }
+        Some(UsersCommand::Release { name, request }) => {
+            let done = format!("Released {name}");
+            let operation = ReleaseName { name: name.clone() };
+            request.show(&operation, |change| change_text(&change, &done)).await
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
 const PROXY_USERS: &str = "/api/v1/proxy-users";
 const PROXY_USER: &str = "/api/v1/proxy-users/{user}";
 
-/// Returns each operation twice: for the users of sites, and at another path for the users of proxies.
+/// Returns each operation on passwords twice: for the users of sites, and at another path for the users of proxies.
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     let proxy_endpoints = [
         Endpoint::variant(PROXY_USERS, "List proxy users", |_| ListUsers { of_proxies: true }),
@@ -43,7 +43,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         }),
     ];
 
-    endpoints_of![ListUsers, SetUsers, RemoveUser]
+    endpoints_of![ListUsers, SetUsers, RemoveUser, ReleaseName]
         .into_iter()
         .chain(proxy_endpoints)
         .collect()
@@ -179,6 +179,39 @@ impl Operation for RemoveUser {
 
         let delivery = call.handles.users.remove(kind, &name).await;
         tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
+        describe_change(vec![name], delivery)
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ReleaseName {
+    name: String,
+}
+
+impl Operation for ReleaseName {
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/bound-names/{user}",
+        Admin,
+        "Let another account of an OpenID provider log in with a name",
+    );
+    type Response = UsersChangeResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let by = call.author()?;
+        let name = self.name;
+        if !call.handles.shared_entries.is_kept_here() {
+            return Err(to_api_error(UsersError::NotKeptHere));
+        }
+
+        let Some(delivery) = call.handles.users.bound_names().release(&name).await else {
+            return Err(ApiError::new(
+                StatusCode::NOT_FOUND,
+                "unknown_user",
+                format!("The name {name:?} belongs to no account"),
+                "The log has the name of each refused login.",
+            ));
+        };
+        tracing::info!(by = by.as_str(), user = name, "Released the name of a user");
         describe_change(vec![name], delivery)
     }
 }

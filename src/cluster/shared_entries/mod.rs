@@ -29,7 +29,8 @@ pub use entry::{EntryChange, EntryOrigin, EntryScope, SharedEntry};
 pub use exchange::{Delivery, EntriesRequest};
 pub use files::{SavedEntries, load_entries};
 pub use table::{
-    DEREGISTERED_PREFIX, EntryTable, PURGE_LOGS_MAX, PURGE_PREFIX, REVOKED_MAX, REVOKED_PREFIX, USER_PREFIX,
+    BOUND_NAME_PREFIX, BOUND_NAMES_MAX, DEREGISTERED_PREFIX, EntryTable, PURGE_LOGS_MAX, PURGE_PREFIX, REVOKED_MAX,
+    REVOKED_PREFIX, USER_PREFIX,
 };
 
 use evenkeel_core::model::PeerId;
@@ -148,6 +149,17 @@ impl SharedEntries {
         Reader {
             keeps_secrets: self.is_kept_here(),
         }
+    }
+
+    /// Makes the change that `decide` returns for the current table, with no other change in between. It does not wait
+    /// for the disk or for other peers.
+    pub fn write_depending(&self, decide: impl FnOnce(&EntryTable) -> Option<EntryChange>) {
+        self.merge(|table, now_ms| {
+            let Some(change) = decide(table) else { return Vec::new() };
+            let name = change.name.clone();
+            let entry = SharedEntry::from_change(change, table.get(&name), &self.context.own.id, self.writer, now_ms);
+            vec![(name, entry, Duration::ZERO)]
+        });
     }
 
     /// Makes changes at this peer, and returns their names. Of several with the same name, the last one counts.

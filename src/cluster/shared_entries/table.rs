@@ -22,8 +22,14 @@ pub const REVOKED_MAX: usize = 2_048;
 pub const PURGE_PREFIX: &str = "purge.";
 /// Maximum number of logs of purges: one for each process that was asked for a purge.
 pub const PURGE_LOGS_MAX: usize = 256;
+/// The beginning of the entries that bind the name of a user to an account at an OpenID provider. Visitors create them,
+/// so they have their own limit.
+pub const BOUND_NAME_PREFIX: &str = "name.";
+/// Maximum number of bound names.
+pub const BOUND_NAMES_MAX: usize = 4_096;
 /// The prefixes of the entries that displace only each other, each with their maximum number.
-const OWN_LIMITS: [(&str, usize); 3] = [
+const OWN_LIMITS: [(&str, usize); 4] = [
+    (BOUND_NAME_PREFIX, BOUND_NAMES_MAX),
     (DEREGISTERED_PREFIX, DISCOVERED_MAX),
     (REVOKED_PREFIX, REVOKED_MAX),
     (PURGE_PREFIX, PURGE_LOGS_MAX),

@@ -1,6 +1,8 @@
 //! The users of sites and proxies. Each is a shared secret, so that it can be changed at any peer, also without a
 //! leader, and its hash is never in the catalog.
 
+mod bound_names;
+
 use std::sync::Arc;
 
 use evenkeel_cluster::shared_entries::{
@@ -11,6 +13,8 @@ use evenkeel_core::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
 use evenkeel_core::model::bounds::USERS_MAX;
 use evenkeel_core::model::{Event, EventKind};
 use evenkeel_core::sys;
+
+pub use self::bound_names::BoundNames;
 
 /// Expiry of the entry of an existing user. Only the entry of a removed user expires.
 const NEVER_EXPIRES: u64 = u64::MAX;
@@ -44,19 +48,30 @@ impl UsersHandle {
     pub fn new(shared_entries: SharedEntries, logins: Arc<Logins>) -> (Self, ChildSpec) {
         let handle = Self { logins, shared_entries };
         handle.publish();
+        handle.logins.set_name_registry(Arc::new(handle.bound_names()));
 
         let child = ChildSpec::task("users", handle.clone(), |handle| async move {
-            let mut tables = handle.shared_entries.subscribe();
-            let mut before = handle.shared_entries.table();
-            loop {
-                handle.publish();
-                let table = handle.shared_entries.table();
-                handle.record_losers(&before, &table);
-                before = table;
-                next_change(&mut tables).await;
-            }
+            let names = handle.bound_names();
+            tokio::join!(handle.keep_publishing(), names.keep_sending());
         });
         (handle, child)
+    }
+
+    /// Returns the names that belong to accounts at OpenID providers.
+    pub fn bound_names(&self) -> BoundNames {
+        BoundNames(self.shared_entries.clone())
+    }
+
+    async fn keep_publishing(&self) {
+        let mut tables = self.shared_entries.subscribe();
+        let mut before = self.shared_entries.table();
+        loop {
+            self.publish();
+            let table = self.shared_entries.table();
+            self.record_losers(&before, &table);
+            before = table;
+            next_change(&mut tables).await;
+        }
     }
 
     /// Returns the names in a list of users, each with the time of its password in milliseconds since 1970.

@@ -4,6 +4,7 @@
 //! `credential.rs` and `htpasswd.rs` have the hashes, and `password_checker.rs` the limits of checks and of failures.
 //! `token.rs` verifies tokens, `oidc.rs` talks to providers, and `identity.rs` reads the user from their claims.
 
+mod account;
 mod cached_document;
 mod credential;
 mod htpasswd;
@@ -19,11 +20,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use zeroize::Zeroizing;
 
+pub use account::{NameRegistry, ProviderAccount};
 pub use credential::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
 pub use identity::{Claims, Identity, is_named_in};
 pub use oidc::{CodeVerifier, OidcProvider};
@@ -43,6 +45,7 @@ pub struct Logins {
     users: ArcSwap<UserTable>,
     providers: ArcSwap<BTreeMap<ProviderName, Arc<OidcProvider>>>,
     issuers: ArcSwap<BTreeMap<ProviderName, Arc<TokenIssuer>>>,
+    names: OnceLock<Arc<dyn NameRegistry>>,
     /// Checks passwords, and counts failed logins.
     pub passwords: PasswordChecker,
     limiter: Arc<Limiter>,
@@ -56,6 +59,7 @@ impl Logins {
             users: ArcSwap::default(),
             providers: ArcSwap::default(),
             issuers: ArcSwap::default(),
+            names: OnceLock::new(),
             passwords: PasswordChecker::for_clients(Arc::clone(limiter)),
             limiter: Arc::clone(limiter),
             tls,
@@ -66,6 +70,20 @@ impl Logins {
     pub fn set_users(&self, users: UserTable) {
         self.limiter.set_has_users(!users.is_empty());
         self.users.store(Arc::new(users));
+    }
+
+    /// Sets the place that binds names to accounts. Only the first call has an effect.
+    pub fn set_name_registry(&self, names: Arc<dyn NameRegistry>) {
+        self.names.get_or_init(|| names);
+    }
+
+    /// Runs [`NameRegistry::bind`] on a blocking thread.
+    pub async fn bind_name(&self, account: ProviderAccount, is_listed: bool) -> bool {
+        let Some(names) = self.names.get().map(Arc::clone) else {
+            return false;
+        };
+        let bound = sys::spawn_blocking(move || names.bind(&account, is_listed));
+        bound.await.unwrap_or(false)
     }
 
     /// Replaces the OpenID providers and the issuers of tokens.

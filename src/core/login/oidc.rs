@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
+use super::account::ProviderAccount;
 use super::cached_document::CachedDocument;
 use super::credential::new_token;
 use super::identity::{Claims, Identity};
@@ -145,15 +146,15 @@ impl OidcProvider {
         )
     }
 
-    /// Exchanges the code of a login for the identity of its user. `issuer`: the provider that the answer names (RFC
-    /// 9207). The error is for the log.
+    /// Exchanges the code of a login for the identity of its user, with the account unless the name is its subject.
+    /// `issuer`: the provider that the answer names (RFC 9207). The error is for the log.
     pub async fn finish_login(
         &self,
         code: &str,
         issuer: Option<&str>,
         redirect_uri: &str,
         verifier: &CodeVerifier,
-    ) -> Result<Identity, String> {
+    ) -> Result<(Identity, Option<ProviderAccount>), String> {
         let _permit = self
             .logins
             .try_acquire()
@@ -182,7 +183,15 @@ impl OidcProvider {
         {
             claims = self.add_userinfo(claims, endpoint, &tokens.access_token).await?;
         }
-        Ok(claims.to_identity(&self.settings.shared))
+
+        let user = claims.to_identity(&self.settings.shared);
+        let account = (&*self.settings.shared.user_claim != "sub").then(|| ProviderAccount {
+            issuer: metadata.issuer.clone(),
+            client_id: self.settings.client_id.to_string(),
+            subject: claims.values("sub").concat(),
+            name: ProviderAccount::normalize_name(&user.name),
+        });
+        Ok((user, account))
     }
 
     /// Returns the claims of an ID token, if it is valid and belongs to the login with this secret.

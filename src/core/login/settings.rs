@@ -124,8 +124,8 @@ section! {
     /// The keys that both `[[oidc]]` and `[[jwt]]` have.
     #[derive(Clone, Debug, PartialEq)]
     pub struct SharedProviderKeys(user_default: &'static str) {
-        /// Claim with the name of the user; if it is missing, `sub` is the name. For `login.users`, it must be one that
-        /// users cannot choose themselves.
+        /// Claim with the name of the user; if it is missing, `sub` is the name. In `[[oidc]]`, a name belongs to the
+        /// first account that logs in with it. In `[[jwt]]`, it must be a claim that users cannot choose themselves.
         user_claim: Arc<str> = WORD.default(user_default),
         /// Claim with the groups of the user. A dot selects a nested claim: `realm_access.roles`.
         groups_claim: Arc<str> = WORD.default("groups"),

@@ -56,7 +56,11 @@ impl Provider {
     }
 
     /// Starts a site with the provider as `[[oidc]]` and `[[jwt]]`, each with further keys, and with these routes.
-    fn site(&self, (oidc, jwt): (&str, &str), routes: &str) -> Site {
+    fn site(&self, keys: (&str, &str), routes: &str) -> Site {
+        self.site_with_peers(1, keys, routes)
+    }
+
+    fn site_with_peers(&self, peers: usize, (oidc, jwt): (&str, &str), routes: &str) -> Site {
         let (url, ca) = (&self.url, self.folder.path().join("ca.pem"));
         let sections = format!(
             r"
@@ -82,7 +86,7 @@ impl Provider {
             {routes}
             "
         );
-        Site::start(1, &sections)
+        Site::start(peers, &sections)
     }
 
     fn bearer(&self, claims: &Value) -> String {
@@ -435,5 +439,38 @@ fn a_user_with_many_groups_logs_in_and_a_large_bearer_token_gets_its_reason() {
         refusal.status == 401 && refusal.text().contains("larger than 16 KiB"),
         "{}",
         refusal.text()
+    );
+}
+
+#[test]
+fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
+    let provider = Provider::start();
+    let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', users = ['cy', 'di@corp.test'] }";
+    let mut site = provider.site_with_peers(2, ("", ""), route);
+    let status_at = |site: &Site, peer: usize, sub: &str, name: &str| {
+        let claims = json!({ "sub": sub, "preferred_username": name, "email": "a@corp.test", "groups": ["all"] });
+        let (callback, pending) = provider.begin(site, &claims);
+        site.get(peer, &format!("{callback}&code=c"), &pending).status
+    };
+
+    assert_eq!(status_at(&site, 0, "1001", "cy"), 303);
+    assert_eq!(status_at(&site, 0, "1002", "di@corp.test"), 303);
+    assert_eq!(status_at(&site, 0, "1003", "DI@corp.test"), 403);
+    // A login that comes before the binding has arrived loses against the earlier one.
+    wait_until("the binding at the other peer", || {
+        status_at(&site, 1, "1003", "cy") == 403
+    });
+    site.restart(1);
+    wait_until("the binding after a restart", || {
+        status_at(&site, 1, "1003", "cy") == 403
+    });
+    assert_eq!(status_at(&site, 1, "1001", "cy"), 303);
+
+    assert!(!site.peers[0].users(&["release", "ed"], "").status.success());
+    let released = site.peers[0].users(&["release", "cy"], "");
+    assert!(released.out.starts_with("Released cy"), "{released:?}");
+    assert_eq!(
+        [status_at(&site, 0, "1003", "cy"), status_at(&site, 0, "1001", "cy")],
+        [303, 403]
     );
 }

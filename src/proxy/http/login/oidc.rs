@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
+use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider, ProviderAccount};
 use evenkeel_core::model::bounds::PROVIDERS_MAX;
 use evenkeel_core::model::{DashboardRoles, Ipv6Prefix, Login, ProviderName, sanitize_line};
 use evenkeel_core::rate_limit::LimitKey;
@@ -130,7 +130,13 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         None => Err(describe_refusal(query)),
     };
 
-    match user.and_then(|user| session_cookie(visit, &pending, user, &provider.binding())) {
+    if let Ok((_, Some(account))) = &user
+        && let Some(refusal) = refuse_taken_name(visit, &pending.provider, account).await
+    {
+        return refusal;
+    }
+
+    match user.and_then(|(user, _)| session_cookie(visit, &pending, user, &provider.binding())) {
         Ok(cookie) => replies::redirect(
             &visit.url_of(&pending.return_path),
             &[cookie, delete_cookie(&cookie_name)],
@@ -149,6 +155,24 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
             replies::failure(status, "The login has failed", advice)
         }
     }
+}
+
+/// Binds the name of a user to the account, and returns a reply if another account has used that name before.
+async fn refuse_taken_name(visit: &Visit<'_>, provider: &ProviderName, account: &ProviderAccount) -> Option<Reply> {
+    let is_listed = visit.worker.with_view(|view| {
+        let logins = view.routes().entries().iter().flat_map(|entry| &entry.route.then.login);
+        let mut users = logins.flat_map(|login| &login.users);
+        users.any(|user| user.as_str().eq_ignore_ascii_case(&account.name))
+    });
+    if visit.logins().bind_name(account.clone(), is_listed).await {
+        return None;
+    }
+
+    let [user, sub] = [&account.name, &account.subject].map(|text| sanitize_line(text));
+    tracing::warn!(oidc = %provider, user, sub, from = %visit.client,
+        "Refused a login: the name belongs to another account. If it is the same person, run `evenkeel users release`");
+    let advice = "Another account of the provider has used this name before. An admin can release the name.";
+    Some(replies::failure(403, "This name belongs to another account", advice))
 }
 
 /// Returns the login that `begin_login` has stored in a cookie, and its provider. Returns `None` if the cookie is
