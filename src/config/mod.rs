@@ -32,6 +32,7 @@ mod loaded;
 mod missing_parts;
 mod node_identity;
 mod node_regions;
+mod open_logins;
 mod optional_parts;
 mod overrides;
 mod peer;

@@ -65,6 +65,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         | Code::CertificateLate
         | Code::CatalogWarning
         | Code::LoginsIgnored
+        | Code::LoginForEverybody
         | Code::Maintenance
         | Code::ListenerMissing
         | Code::ListenersDiffer

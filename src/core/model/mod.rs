@@ -22,6 +22,7 @@ mod failover;
 mod foreign_text;
 mod geography;
 mod grpc;
+mod hazard;
 mod http_check;
 mod id;
 mod instance;
@@ -85,6 +86,7 @@ pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy};
 pub use foreign_text::sanitize_line;
 pub use geography::{Continent, Country, GeoCodeError, GeoLocation};
 pub use grpc::GrpcStatus;
+pub use hazard::Hazard;
 pub use http_check::{BodyCheck, ExpectedField, HttpCheck, JsonField, JsonFieldError, StatusRange, UsageFields};
 pub use id::{
     CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListName, ListenerName, NAME_ALLOWED,

@@ -97,6 +97,7 @@ problem_codes! {
     LoginWithoutUsers = "login_without_users",
     PasswordsMissing = "passwords_missing",
     LoginsIgnored = "logins_ignored",
+    LoginForEverybody = "login_for_everybody",
     LoginWithoutProvider = "login_without_provider",
     ProviderFailing = "provider_failing",
     Maintenance = "maintenance",

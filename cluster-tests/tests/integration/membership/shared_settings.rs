@@ -88,7 +88,7 @@ listen = "{}"
 [[route]]
 name = "staff"
 when = {{ host = "a.test", client = "@offices" }}
-then.login.jwt = "company"
+then.login = {{ jwt = "company", users = "*" }}
 "#,
         other_program.local_addr().unwrap()
     ));

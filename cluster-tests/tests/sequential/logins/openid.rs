@@ -52,7 +52,7 @@ fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
             [[route]]
             name = 'short'
             when.path = '/short'
-            then.login = {{ oidc = 'company', session = '2s' }}
+            then.login = {{ oidc = 'company', users = '*', session = '2s' }}
 
             [[route]]
             name = 'wiki'

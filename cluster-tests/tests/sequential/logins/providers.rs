@@ -244,7 +244,7 @@ fn a_session_counts_when_steps_are_repeated_and_beside_other_tokens() {
         [[route]]
         name = 'wiki'
         when.path = '/page'
-        then.login = { oidc = 'id', jwt = 'api' }
+        then.login = { oidc = 'id', jwt = 'api', users = '*' }
         ";
     let site = provider.site(("", "audience_claim = 'client_id'"), routes);
     let (callback, pending) = provider.begin(&site, &json!({}));
@@ -323,11 +323,11 @@ fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
         [[route]]
         name = 'strict'
         when.path = '/strict'
-        then.login.jwt = 'api'
+        then.login = { jwt = 'api', users = '*' }
 
         [[route]]
         name = 'api'
-        then.login = { jwt = 'api', preflight = true }
+        then.login = { jwt = 'api', users = '*', preflight = true }
 
         [[route]]
         name = 'fixed'
@@ -371,7 +371,7 @@ fn an_expired_secret_is_a_problem_and_a_wrong_code_is_none() {
         r"
         [[route]]
         name = 'wiki'
-        then.login.oidc = 'id'
+        then.login = { oidc = 'id', users = '*' }
         ",
     );
     let health = || site.peers[0].get("/api/health").text();
@@ -398,7 +398,7 @@ fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
         r"
         [[route]]
         name = 'wiki'
-        then.login = { oidc = 'id', jwt = 'api' }
+        then.login = { oidc = 'id', jwt = 'api', users = '*' }
         ",
     );
     let health = || site.peers[0].get("/api/health").text();

@@ -173,7 +173,7 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
 
         [[route]]
         name = 'api'
-        then.login.jwt = 'api'
+        then.login = {{ jwt = 'api', users = '*' }}
 
         [[route]]
         name = 'write'

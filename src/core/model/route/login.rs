@@ -12,9 +12,10 @@ section! {
     /// The way in which users log in, and those who may pass.
     #[derive(Clone, Debug, Eq, PartialEq)]
     pub struct Login {
-        /// Users who may pass. Without `oidc` and `jwt`, they log in with the password from `evenkeel users set`.
+        /// Users who may pass. Without `oidc` and `jwt`, they log in with the password from `evenkeel users set`. With
+        /// a provider, write `"*"` to let all its accounts pass.
         users: Vec<TextPattern> = OneOrMore(TEXT, LOGIN_NAMES_MAX)
-            .optional("those of `groups`; without both, all that the provider knows")
+            .optional("those of `groups`")
             .map(Option::unwrap_or_default),
         /// OpenID provider at which browsers log in.
         oidc: Option<ProviderName> = ProviderName::SETTING.optional("none").refers_to(&["oidc"]),
