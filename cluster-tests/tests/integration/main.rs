@@ -19,6 +19,7 @@ mod compression;
 mod damaged;
 mod demo;
 mod docker_driver;
+mod documents;
 mod drain;
 mod embedding;
 mod every_day;

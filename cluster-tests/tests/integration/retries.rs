@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
-use cluster_tests::http2::{self, Http2};
+use cluster_tests::http2::Http2;
 use cluster_tests::node::{Behavior, NodeProcess, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
@@ -15,7 +15,6 @@ use cluster_tests::tcp_server;
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::websocket::WebSocket;
 use evenkeel::sys;
-use http::Request;
 use socket2::{Domain, Socket, Type};
 
 /// Returns a port that refuses connections. The socket reserves the port.
@@ -549,94 +548,41 @@ fn a_node_that_does_not_continue_an_upload_is_suspected() {
     });
 }
 
-/// Sends an upload whose body follows when the backup waits for it, and returns the name of the node that responds.
-fn upload_after_continue(listener: SocketAddr, method: &str, backup: &NodeProcess) -> Option<String> {
-    let await_backup = || wait_until("the request at the backup", || has_seen(backup, "/digest"));
-    if method == "POST over HTTP/2" {
-        let client = Http2::connect(listener);
-        let request = Request::post("http://test/digest")
-            .header("expect", "100-continue")
-            .header("content-length", "5");
-        let (response, mut stream) = client.begin(request.body(()).expect("a valid request"));
-        await_backup();
-        let response = client.run(async {
-            http2::send_all(&mut stream, b"hello", true).await?;
-            http2::whole(response.await?).await
-        });
-        return response.expect("a response").field("node").map(str::to_owned);
-    }
-    let mut client = RawClient::connect(listener);
-    let head = "HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n";
-    client
-        .send(format!("{method} /digest {head}"))
-        .expect("the peer reads the head");
-    await_backup();
-    assert_eq!(
-        client.head().expect("an interim response").status(),
-        Ok(100),
-        "{method}"
-    );
-    client.send("hello").expect("the peer reads the body");
-    client
-        .read_response(method)
-        .expect("a response")
-        .field("node")
-        .map(str::to_owned)
-}
-
 #[test]
-fn a_request_whose_client_waits_for_100_continue_leaves_a_frozen_node() {
-    for method in ["PUT", "POST", "POST over HTTP/2"] {
-        let (node, backup, peer) = start_with_check(RARE_CHECK);
-        let listener = peer.listener("web");
-        assert_eq!(
-            RawClient::connect(listener).get("/").field("node"),
-            Some("node"),
-            "{method}"
-        );
-        node.freeze();
-        let responder = upload_after_continue(listener, method, &backup);
-        assert_eq!(responder.as_deref(), Some("backup"), "{method}");
-        assert_eq!(
-            peer.json("/api/v1/pools/web")["retries_total"],
-            1,
-            "{method}: the frozen node had the request"
-        );
-        node.thaw();
-        wait_until("the request at the resumed node", || has_seen(&node, "/digest"));
-        assert_eq!(
-            node.seen().requests.back().map(|request| request.body_bytes),
-            Some(0),
-            "{method}"
-        );
-    }
-}
-
-#[test]
-fn a_put_is_retried_when_its_node_hangs_and_a_post_waits() {
+fn a_read_is_retried_when_its_node_hangs_and_writes_wait() {
     let (node, backup, peer) = start_with_backup();
     let listener = peer.listener("web");
     assert_eq!(get(listener), 200);
-    let send = |method: &str| {
-        let request = format!("{method} /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhello");
-        RawClient::connect(listener).request(request).expect("a response")
+    let send = |method: &str, field: &str| {
+        let mut client = RawClient::connect(listener);
+        let head = format!("{method} /digest HTTP/1.1\r\nHost: test\r\n{field}Content-Length: 5\r\n\r\n");
+        client.send(head).expect("the peer reads the head");
+        client
     };
+
     node.freeze();
-    let (put, post) = thread::scope(|scope| {
-        let post = scope.spawn(|| send("POST"));
-        // After the retry of the other request, the peer would send this one to the backup too.
-        wait_until("the POST request at its node", || {
-            peer.json("/api/v1/nodes/web-1")["in_flight"] == 1
-        });
-        let put = send("PUT");
-        node.thaw();
-        (put, post.join().expect("a response to POST"))
-    });
-    assert_eq!((put.field("node"), post.field("node")), (Some("backup"), Some("node")));
-    assert_eq!(put.text(), post.text(), "both nodes got the same body");
-    let seen = backup.seen();
-    let lines: Vec<&str> = seen.requests.iter().map(|request| request.line.as_str()).collect();
-    assert_eq!(lines, ["PUT /digest HTTP/1.1"]);
+    let mut clients = ["GET", "PUT", "DELETE", "POST"].map(|method| send(method, ""));
+    let mut expecting = send("PUT", "Expect: 100-continue\r\n");
+    for client in &mut clients {
+        client.send("hello").expect("the peer reads the body");
+    }
+    let [mut read, writes @ ..] = clients;
+    let read = read.read_response("GET").expect("a response");
+    assert_eq!(read.field("node"), Some("backup"));
+    assert_eq!(expecting.head().expect("an interim response").status(), Ok(100));
+    expecting.send("hello").expect("the peer reads the body");
+
+    node.thaw();
+    for mut write in writes.into_iter().chain([expecting]) {
+        let response = write.read_response("PUT").expect("a response");
+        assert_eq!(response.text(), read.text(), "all nodes got the same body");
+    }
+    assert_eq!(
+        peer.json("/api/v1/pools/web")["retries_total"],
+        1,
+        "only the read was sent twice"
+    );
+    assert!(has_seen(&backup, "/digest"));
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
             ("ap-1", ORDERS, &["ap-2"][..], "ap ap", "ap eu"),
             ("eu-1", WEB, &["eu-1", "eu-2"], "eu eu", "us us"),
         ] {
-            let load = shop.load(from, to, "PUT");
+            let load = shop.load(from, to, "GET");
             let killing = sys::now();
             // A process often stalls before it is killed, and then has more requests than the retry budget allows.
             shop.services[killed[0]].signal(Signal::STOP);
@@ -162,7 +162,7 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
         }
         // The last instance is in a region without an ordinary peer, and is reached through its own.
         shop.run("ap-2", 2);
-        let load = shop.load("us-1", ORDERS, "PUT");
+        let load = shop.load("us-1", ORDERS, "GET");
         wait_until("the new instance", || {
             shop.regions.command("eu-1", "nodes").out.contains("ap.stock.2")
         });

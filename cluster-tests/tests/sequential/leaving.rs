@@ -341,9 +341,9 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
             assert!(took >= Duration::from_secs(1), "{method}: {took:?}");
             assert_in_time!(took < Duration::from_secs(3), "{took:?}");
         }
-        // No byte of the body was sent, so an idempotent request is retried at the other node. A POST is not.
+        // The frozen node may still carry out a write, so only a read is retried at the other node.
         let send_ten = |method: &str| (0..10).map(|_| send_with_expect("two", method)).collect::<Vec<_>>();
-        assert_eq!(send_ten("PUT"), vec![Ok(Ok(200)); 10]);
+        assert_eq!(send_ten("GET"), vec![Ok(Ok(200)); 10]);
         let post_statuses = send_ten("POST");
         assert!(
             post_statuses.iter().all(|status| matches!(status, Ok(Ok(200 | 504)))),

@@ -122,7 +122,7 @@ fn describe_retry(forward: &Forwarding) -> Option<String> {
             Some(NoRetryReason::Full) => "is retried on another one as soon as one is not full",
             Some(NoRetryReason::Disabled) => "is not retried, because the pool has avoid_silent_nodes = false",
             Some(NoRetryReason::NoRetries) => "is not retried, because the pool has retries = 0",
-            Some(NoRetryReason::Method) => "is not retried, because its method is not idempotent",
+            Some(NoRetryReason::Method) => "is not retried, because it is a write that the node may still carry out",
             Some(NoRetryReason::Body) => "is not retried, because its body is longer than 64 KiB",
             Some(NoRetryReason::NoOtherNode) => "is not retried, because no other node is available",
             None => "is not retried",
@@ -300,7 +300,7 @@ mod tests {
             (
                 Value::Null,
                 json!("method"),
-                "is not retried, because its method is not idempotent",
+                "is not retried, because it is a write that the node may still carry out",
             ),
             (
                 Value::Null,

@@ -128,11 +128,10 @@ section! {
         connect_timeout: Duration = duration("10ms", "5m").default("3s"),
         /// Time that a node may take from the end of the request to the response headers.
         response_timeout: Duration = duration("10ms", "24h").default("1m"),
-        /// Retries an idempotent request (GET, HEAD, OPTIONS, PUT, DELETE), and any request whose client waits for
-        /// `100 Continue` from the node, on another node if its node has stopped responding: the request has waited for
-        /// eight times the usual response time of the node, at least 400 ms, and the node responds neither to other
-        /// requests nor to its health check. Also avoids a node that passes its health check and still responds to no
-        /// request. Needs `retries` above 0.
+        /// Retries a GET, HEAD or OPTIONS request on another node if its node has stopped responding: the request has
+        /// waited for eight times the usual response time of the node, at least 400 ms, and the node responds neither
+        /// to other requests nor to its health check. Also avoids a node that passes its health check and still
+        /// responds to no request. Needs `retries` above 0.
         avoid_silent_nodes: bool = Bool.default(true),
         /// Sends fewer requests to a node that fails more of them than the other nodes of its pool (5xx except 501,
         /// timeouts, broken connections) or is far slower, and none for 30 s or longer to a node that fails most of

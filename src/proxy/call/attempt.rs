@@ -1,6 +1,7 @@
 //! Sends a call to one node, and counts the outcome for that node.
 
 use std::error::Error;
+use std::io;
 use std::pin::pin;
 use std::time::Instant;
 
@@ -23,7 +24,7 @@ use super::pending_call::PendingCall;
 use super::request_body::RequestBody;
 use super::response_wait::ResponseWait;
 use crate::connect::ConnectError;
-use crate::http::retry::{AttemptError, LOST_TRUNKS_MAX};
+use crate::http::retry::{AttemptError, LOST_TRUNKS_MAX, is_machine_silent};
 use crate::trunk_watch::leave_stalled_node;
 
 /// A failed attempt, with the error for the program if no other one follows.
@@ -255,7 +256,7 @@ fn classify(error: &hyper::Error, connection: &CallConnection) -> AttemptError {
         AttemptError::Unprocessed
     } else if matches!(carrier_error, Some(CarryError::Lost)) {
         AttemptError::Trunk
-    } else if connection.setup.is_frozen() {
+    } else if connection.setup.is_frozen() || io_error(error).is_some_and(is_machine_silent) {
         AttemptError::Timeout
     } else if error.is_parse() {
         AttemptError::Malformed
@@ -278,4 +279,11 @@ fn is_refusal(error: &h2::Error) -> bool {
 
 fn h2_error(error: &hyper::Error) -> Option<&h2::Error> {
     error.source()?.downcast_ref()
+}
+
+fn io_error(error: &hyper::Error) -> Option<&io::Error> {
+    match h2_error(error) {
+        Some(error) => error.get_io(),
+        None => error.source()?.downcast_ref(),
+    }
 }

@@ -138,7 +138,7 @@ pub enum NoRetryReason {
     Disabled,
     /// The pool has `retries = 0`.
     NoRetries,
-    /// The method is not idempotent.
+    /// The method is not GET, HEAD or OPTIONS, and the node may still carry out the request.
     Method,
     /// The body is too long to be kept for a retry.
     Body,

@@ -201,10 +201,6 @@ fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryRea
     if pool.retries == 0 {
         return Some(NoRetryReason::NoRetries);
     }
-    if request.expects_continue && !request.may_buffer_body(pool) {
-        // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
-        return None;
-    }
 
     // Assume that the body can be sent again, to check the method alone.
     let is_replayable = true;
@@ -237,13 +233,13 @@ mod tests {
         let (short, long) = (Length::Counted(65_536), Length::Counted(65_537));
         for (method, length, expects_continue, pool, expected) in [
             (Method::Get, Length::None, false, &usual, None),
-            (Method::Put, short, false, &usual, None),
-            (Method::Put, Length::Chunked, false, &usual, None),
-            (Method::Put, long, false, &usual, Some(Body)),
-            (Method::Put, long, true, &usual, Some(Body)),
+            (Method::Get, short, false, &usual, None),
+            (Method::Options, Length::Chunked, false, &usual, None),
+            (Method::Get, long, false, &usual, Some(Body)),
+            (Method::Put, short, false, &usual, Some(NoRetryReason::Method)),
+            (Method::Put, long, true, &usual, Some(NoRetryReason::Method)),
+            (Method::Delete, Length::None, false, &usual, Some(NoRetryReason::Method)),
             (Method::Post, Length::None, false, &usual, Some(NoRetryReason::Method)),
-            (Method::Post, short, true, &usual, Some(NoRetryReason::Method)),
-            (Method::Post, Length::Counted(usual.buffer + 1), true, &usual, None),
             (Method::Post, Length::Chunked, true, &usual, Some(NoRetryReason::Method)),
             (Method::Get, Length::None, false, &pool(false, 2), Some(Disabled)),
             (Method::Get, Length::None, false, &pool(true, 0), Some(NoRetries)),

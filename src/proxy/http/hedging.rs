@@ -34,10 +34,8 @@ pub(super) struct HedgedRequest {
 pub(super) struct HedgedRequests(Vec<HedgedRequest>);
 
 impl HedgedRequests {
-    /// Keeps a request open at a silent node, which had received it completely at `sent_at`. `None`: the node has
-    /// nothing of the body, so it cannot respond, and the connection is closed.
-    pub(super) fn add(&mut self, upstream: UpstreamRequest, sent_at: Option<Instant>) {
-        let Some(sent_at) = sent_at else { return };
+    /// Keeps a request open at a silent node, which had received it completely at `sent_at`.
+    pub(super) fn add(&mut self, upstream: UpstreamRequest, sent_at: Instant) {
         self.0.push(HedgedRequest { upstream, sent_at });
     }
 
@@ -164,12 +162,10 @@ impl<'r> AlternativeFinder<'r> {
         self.pick_request.ask.stays_at(node)
     }
 
-    /// Returns true if the request may be sent to another node than `silent`. `was_fully_sent`: that node has received
-    /// the whole request, so it may still carry it out.
-    pub(super) fn may_use_other_node(&self, exchange: &Exchange, silent: &PickedNode, was_fully_sent: bool) -> bool {
+    /// Returns true if the request may be sent to another node than `silent`, which may still carry it out.
+    pub(super) fn may_use_other_node(&self, exchange: &Exchange, silent: &PickedNode) -> bool {
         let retry = AttemptError::Timeout.permitted_retry(&exchange.request.method, exchange.is_upload_replayable());
-        let may_send_again = !was_fully_sent || retry == RetryTarget::OtherNode;
-        may_send_again && self.attempts.has_retry_left(silent.pool())
+        retry == RetryTarget::OtherNode && self.attempts.has_retry_left(silent.pool())
     }
 
     /// Returns true if another trunk, another node or a fallback pool can take over from a silent trunk to `picked`.

@@ -52,6 +52,11 @@ impl Method {
         }
     }
 
+    /// Returns true if a request changes nothing, so that it does not matter when a node carries it out.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self, Self::Get | Self::Head | Self::Options)
+    }
+
     /// Returns true if sending a request twice has the same effect as sending it once (RFC 9110 section 9.2.2).
     pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, Self::Post | Self::Connect | Self::Other(_))
@@ -153,8 +158,8 @@ impl RequestHead {
         }
     }
 
-    /// Returns true if the request can be sent again whenever an attempt fails: its method permits that, and its whole
-    /// body is kept in memory until then.
+    /// Returns true if the request can be sent again if its node closes the connection: its method permits that, and
+    /// its whole body is kept in memory until then.
     pub(crate) fn is_always_replayable(&self) -> bool {
         self.has_short_body() && self.method.is_idempotent()
     }

@@ -1,5 +1,7 @@
-//! Decides whether a request may be sent again: only if no node can have received it, or if its method is idempotent.
+//! Decides whether a request may be sent again. Any request may if no node can have received it, and an idempotent one
+//! if its node has responded or has closed the connection. While the node may still carry it out, only a read may.
 
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -39,7 +41,7 @@ pub(crate) enum AttemptError {
     Trunk,
     /// The connection was lost before the head of the response was complete.
     Broken,
-    /// The head of the response did not arrive in time.
+    /// The head of the response did not arrive in time, or the machine of the node has stopped responding.
     Timeout,
     /// The response is malformed.
     Malformed,
@@ -60,6 +62,8 @@ impl AttemptError {
             Self::Connect | Self::LocalConnect => RetryTarget::OtherNode,
             Self::Loop => RetryTarget::No,
             _ if !is_replayable || !(method.is_idempotent() || self == Self::Unprocessed) => RetryTarget::No,
+            // A node that pauses would carry out an old PUT or DELETE after the client's next write, and undo that.
+            Self::Timeout | Self::Drained | Self::Trunk if !method.is_read() => RetryTarget::No,
             Self::StaleConnection | Self::Unprocessed | Self::Trunk => RetryTarget::SameNode,
             Self::Broken | Self::Timeout | Self::Malformed | Self::Drained | Self::Unavailable => {
                 RetryTarget::OtherNode
@@ -71,6 +75,9 @@ impl AttemptError {
     pub(crate) fn from_status(status: u16) -> Self {
         if status == StatusReply::LOOP.status {
             Self::Loop
+        } else if status == StatusReply::TIMEOUT.status {
+            // The node is a proxy, and the server behind it may still carry out the request.
+            Self::Timeout
         } else {
             Self::Unavailable
         }
@@ -122,6 +129,15 @@ pub(crate) enum RetryTarget {
     OtherNode,
 }
 
+/// Returns true if the kernel has given up a connection because the other machine does not respond. That machine has
+/// not closed the connection: it may only be paused, and still have the request.
+pub(crate) fn is_machine_silent(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
+    )
+}
+
 /// Returns a random time to wait before a request is sent again.
 pub(crate) fn retry_pause(rng: &mut Rng) -> Duration {
     let (low, high) = RETRY_PAUSE;
@@ -156,8 +172,15 @@ mod tests {
             (Broken, &patch, true, No),
             (Drained, &get, true, OtherNode),
             (Drained, &post, true, No),
-            (Timeout, &Method::Put, true, OtherNode),
-            (Timeout, &Method::Put, false, No),
+            (Timeout, &Method::Options, true, OtherNode),
+            (Timeout, &Method::Put, true, No),
+            (Drained, &Method::Delete, true, No),
+            (AttemptError::Trunk, &Method::Head, true, SameNode),
+            (AttemptError::Trunk, &Method::Put, true, No),
+            (AttemptError::from_status(503), &Method::Put, true, OtherNode),
+            (AttemptError::from_status(504), &Method::Put, true, No),
+            (Broken, &Method::Put, true, OtherNode),
+            (Broken, &Method::Put, false, No),
             (Malformed, &Method::Delete, true, OtherNode),
             (Unavailable, &get, true, OtherNode),
             (Unavailable, &post, true, No),

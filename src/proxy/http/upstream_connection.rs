@@ -13,7 +13,7 @@ use super::h1::response::ResponseReader;
 use super::h2::StreamError;
 use super::invalid_responses::log_rejected_response;
 use super::message::{Length, RequestHead, ResponseHead};
-use super::retry::AttemptError;
+use super::retry::{AttemptError, is_machine_silent};
 use crate::buffer::{BufferPool, BufferSize};
 use crate::stream::{BufferedStream, Stream};
 use crate::upstream_pool::{ConnectionSetup, NodeConnection};
@@ -69,6 +69,9 @@ impl UpstreamConnection {
                 }
                 Ok(None) => match ready!(self.stream.poll_fill(cx, buffers)) {
                     Ok(1..) => self.has_received = true,
+                    Err(error) if self.setup.carrier.is_none() && is_machine_silent(&error) => {
+                        return Poll::Ready(Err(AttemptError::Timeout));
+                    }
                     Ok(0) | Err(_) => return Poll::Ready(Err(self.report_loss(picked))),
                 },
                 Err(error) => return Poll::Ready(Err(reject_response(picked, error))),
@@ -93,6 +96,9 @@ impl UpstreamConnection {
     pub(super) fn report_loss(&self, picked: &PickedNode) -> AttemptError {
         if self.setup.carry_error().is_some() {
             return AttemptError::Trunk;
+        }
+        if matches!(&self.stream.io, Stream::Http2(stream) if stream.is_machine_silent()) {
+            return AttemptError::Timeout;
         }
         if self.idle_time.is_some() && !self.has_received {
             return AttemptError::StaleConnection;

@@ -126,6 +126,22 @@ async fn a_request_whose_connection_breaks_reaches_another_node_only_if_it_is_id
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_read_reaches_another_node_after_a_timeout() {
+    let hanging = serve(Router::new().fallback(std::future::pending::<()>)).await;
+    for (method, is_retried) in [("OPTIONS", true), ("PUT", false), ("DELETE", false)] {
+        let peer = with_backup(hanging, serve(counting()).await, "response_timeout = '700ms'").await;
+        let result = send(&peer.pool("web").http(), request(method, "/", Body::empty())).await;
+        match result {
+            Ok(response) => assert!(is_retried, "{method}: {response:?}"),
+            Err(error) => assert!(
+                !is_retried && matches!(error, CallError::Timeout(_)),
+                "{method}: {error}"
+            ),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn all_calls_of_a_killed_node_reach_another_one() {
     let (mut node, backup) = (NodeProcess::start("node"), serve(counting()).await);
     node.set_behavior("/", Behavior::freeze());

@@ -71,6 +71,11 @@ impl H2Stream {
         self.session.borrow().slots[self.slot].error
     }
 
+    /// Returns true if the connection has ended because the other machine does not respond.
+    pub(crate) fn is_machine_silent(&self) -> bool {
+        self.session.borrow().is_machine_silent
+    }
+
     /// Returns true if the response is complete and the client is still sending its request.
     pub(super) fn is_answered_early(&self) -> bool {
         let stream = &self.session.borrow().slots[self.slot];

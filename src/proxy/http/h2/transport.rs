@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::frame::ErrorCode;
 use super::session::Session;
 use crate::buffer::{BufferPool, BufferSize};
+use crate::http::retry::is_machine_silent;
 use crate::stream::{BufferedStream, Stream};
 
 /// Maximum time for writing the last frames of a connection, and for the other side to close it too.
@@ -54,7 +55,9 @@ impl FrameSocket {
                 session.take_output(&mut self.batch);
             }
 
-            let count = ready!(Pin::new(&mut self.stream.io).poll_write(cx, &self.batch[self.written..]))?;
+            let written = ready!(Pin::new(&mut self.stream.io).poll_write(cx, &self.batch[self.written..]));
+            // The kernel reports an error only once, so the next read would find an orderly end.
+            let count = written.inspect_err(|error| session.is_machine_silent |= is_machine_silent(error))?;
             if count == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -123,7 +126,9 @@ impl Transport {
             }
             // A frame of data does not fit into a small buffer.
             socket.input.resize_if_empty(BufferSize::Large, buffers);
-            if !matches!(ready!(socket.poll_fill(cx, buffers)), Ok(1..)) {
+            let read = ready!(socket.poll_fill(cx, buffers));
+            if !matches!(read, Ok(1..)) {
+                session.is_machine_silent |= read.is_err_and(|error| is_machine_silent(&error));
                 return Poll::Ready(Ok(()));
             }
         }

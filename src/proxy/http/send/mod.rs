@@ -32,8 +32,6 @@ use crate::trunk_watch::TrunkWatch;
 
 /// Time that a node has for 100 (Continue). Some never send it, so the peer does after this time.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
-/// The same time while a check finds out whether the node is frozen. The request can leave it only before its body.
-const CONTINUE_WAIT_AT_SILENT_NODE: Duration = Duration::from_secs(3);
 
 /// The result of sending a request.
 pub(crate) enum SendResult {
@@ -44,8 +42,8 @@ pub(crate) enum SendResult {
     /// There is no usable response. Another node may get the request.
     Failed(AttemptError, StatusReply),
     /// The node responds to no request, so this one is now sent to this other node. The time is when the silent node
-    /// had received the request completely; `None`: it owes 100 (Continue), and has received nothing of the body.
-    Silent(Option<Instant>, PickedNode, RetryPermit),
+    /// had received the request completely.
+    Silent(Instant, PickedNode, RetryPermit),
     /// The request body is malformed or too slow, as the reply says.
     ClientFault(StatusReply),
     /// The client has disconnected.
@@ -526,14 +524,9 @@ impl RequestSender<'_, '_> {
 
     /// Asks the client for the body, because the node has not done so in time.
     fn handle_late_continue(&mut self, now: Instant) {
-        let latest = self.started + CONTINUE_WAIT_AT_SILENT_NODE;
-        if self.silence.is_some() && self.upstream.picked.node().live.is_silent() && now < latest {
-            self.clock.continue_by = Some(latest);
-        } else {
-            forward::write_continue(&mut self.connection.exchange.request, &mut self.interim);
-            self.clock.restart(now);
-            self.silence = None;
-        }
+        forward::write_continue(&mut self.connection.exchange.request, &mut self.interim);
+        self.clock.restart(now);
+        self.silence = None;
     }
 
     /// Suspects the node if it neither continues the upload nor responds to any request. The upload stays there,
@@ -602,11 +595,16 @@ impl RequestSender<'_, '_> {
                     self.wait_unmonitored_until(deadline)
                 }
             }
-            SilenceAction::Repeat if !self.may_leave_silent_node() => self.wait_unmonitored_until(deadline),
-            SilenceAction::Repeat => match self.elsewhere.pick_other_node(worker, &self.upstream.picked) {
-                Some((next, permit)) => SilenceCheck::LeaveNode(SendResult::Silent(fully_sent_at, next, permit)),
-                None => self.wait_until(next_check),
-            },
+            SilenceAction::Repeat => {
+                // A node that has only the head may still carry out the request: gunicorn takes the body for empty.
+                let Some(sent_at) = fully_sent_at.filter(|_| self.may_leave_silent_node()) else {
+                    return self.wait_unmonitored_until(deadline);
+                };
+                match self.elsewhere.pick_other_node(worker, &self.upstream.picked) {
+                    Some((next, permit)) => SilenceCheck::LeaveNode(SendResult::Silent(sent_at, next, permit)),
+                    None => self.wait_until(next_check),
+                }
+            }
         }
     }
 
@@ -617,8 +615,7 @@ impl RequestSender<'_, '_> {
         let picked = &self.upstream.picked;
         let node = picked.node();
         let is_silence_confirmed = node.live.is_unresponsive() || context.worker.is_still_checked(node);
-        let was_fully_sent = matches!(self.upload, UploadState::Ended(_));
-        is_silence_confirmed && self.elsewhere.may_use_other_node(exchange, picked, was_fully_sent)
+        is_silence_confirmed && self.elsewhere.may_use_other_node(exchange, picked)
     }
 
     /// Keeps the request at its node, and sets the timer.

@@ -4,8 +4,7 @@
 //! that time, it is suspected: it gets no new requests while other nodes are available, and its health check runs at
 //! once. If the check gets no response either, the request may be sent to another node. If the check passes, the node
 //! is only slow, and the request continues to wait. A node that does not continue an upload is suspected in the same
-//! way, but the upload stays there. While the client still waits for 100 (Continue), the node has nothing of the body,
-//! so a request with any method may leave it.
+//! way, but the upload stays there. So does every request that is not a read, because the node may still carry it out.
 //!
 //! A server with a single process does not respond to the check either while it works on a request. So the peer learns
 //! for how long a node is usually silent: see [`evenkeel_core::balance::SilenceHistory`].

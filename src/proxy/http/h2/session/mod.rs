@@ -56,6 +56,8 @@ enum Phase {
 pub(super) struct Session {
     pub(super) role: Role,
     phase: Phase,
+    /// True if the kernel has given up the connection because the other machine does not respond.
+    pub(super) is_machine_silent: bool,
     pub(super) slots: Vec<Slot>,
     /// The id of the stream in each slot, apart from it for a fast search; 0: it has none yet, or is closed.
     ids: Vec<u32>,
@@ -135,6 +137,7 @@ impl Session {
         Self {
             role,
             phase,
+            is_machine_silent: false,
             slots: Vec::new(),
             ids: Vec::new(),
             free_slots: Vec::new(),
