@@ -20,6 +20,7 @@ mod damaged;
 mod demo;
 mod docker_driver;
 mod documents;
+mod downloads;
 mod drain;
 mod embedding;
 mod every_day;

@@ -199,7 +199,8 @@ fn streams_that_are_not_read_share_a_limit_of_memory() {
     let peer = Peer::start(
         &Settings::default()
             .serve("http", pool)
-            .listener_line("http2_max_streams = 600"),
+            .listener_line("http2_max_streams = 600")
+            .listener_line("buffer_responses = false"),
     );
     let mut frames = request_without_reading(&peer, "/1m", 600);
     // Each stream holds a window of 256 KiB and some more, so between 380 and 512 fit into 128 MiB.

@@ -23,7 +23,7 @@ use serde_json::json;
 
 const MIB: u64 = 1024 * 1024;
 const GIB: u64 = 1024 * MIB;
-const LISTENER_LINES: [&str; 2] = ["buffer_responses = true", "trusted_proxies = [\"0.0.0.0/0\"]"];
+const LISTENER_LINES: [&str; 1] = ["trusted_proxies = [\"0.0.0.0/0\"]"];
 
 const APP: &str = "def application(request, respond):
     size = 20_000_000 if request['PATH_INFO'] == '/big' else 2

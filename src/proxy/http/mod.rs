@@ -29,6 +29,7 @@ pub(crate) mod body;
 mod body_buffer;
 mod body_memory;
 mod body_reader;
+pub(crate) mod buffer_disk;
 pub(crate) mod cache;
 pub(crate) mod client_connection;
 pub(crate) mod compress;

@@ -121,7 +121,7 @@ section! {
         tunnel_idle_timeout: Duration = duration("10ms", "7d").default("1h"),
         /// Reads responses ahead of slow clients, into memory and the data folder, so that their nodes are free for
         /// other requests. No byte is delayed. See docs/reference/nodes.md.
-        buffer_responses: bool = Bool.default(false),
+        buffer_responses: bool = Bool.default(true),
         /// Compresses responses for clients that accept it. Without this section, responses are sent as nodes send
         /// them. An empty section uses the defaults.
         compression: Option<Compression> = optional_table(Compression::read),

@@ -36,7 +36,7 @@ use super::relay::RelayEnd;
 use super::settings::IDLE_CONNECTIONS_DEFAULT;
 use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, IdleLimits, NodeConnection};
-use crate::http::response::read_ahead::BufferDisk;
+use crate::http::buffer_disk::BufferDisk;
 use crate::pick_source::PickSource;
 
 pub(crate) use main_loop::run;

@@ -2,6 +2,9 @@
 //!
 //! A piece leaves the memory only after it is on the disk. So a disk that is full or slow loses and delays nothing: the
 //! buffer just accepts no more.
+//!
+//! A full buffer accepts as much as its client takes, and uses the places in its file again. If it waited until it is
+//! empty, its node would give up a response that nobody reads for minutes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,8 +15,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 
-use super::file::{BufferDisk, BufferFile};
-use super::space::SpaceReservation;
+use crate::http::buffer_disk::{BufferDisk, BufferFile, SpaceReservation};
 use crate::http::fields::Fields;
 use crate::stream::Framed;
 
@@ -22,16 +24,22 @@ pub(super) const PIECE_BYTES: usize = 64 * 1024;
 pub(super) const MEMORY_PIECES_MAX: usize = 3;
 
 struct BufferPiece {
-    /// Position among all bytes that the buffer has accepted, and in its file.
+    /// Position among all bytes that the buffer has accepted.
     offset: u64,
+    /// Position in the file, while the bytes are on the disk.
+    place: u64,
     /// The bytes that are not sent yet; `None`: they are on the disk, and there are [`PIECE_BYTES`].
     bytes: Option<Bytes>,
 }
 
 /// The result of work on the disk.
 enum DiskResult {
-    /// The piece at this offset was to be written.
-    Written(u64, io::Result<()>),
+    /// The piece at `offset` was to be written at `place` in the file.
+    Written {
+        offset: u64,
+        place: u64,
+        result: io::Result<()>,
+    },
     /// The first piece was to be read.
     Read(io::Result<Bytes>),
 }
@@ -48,7 +56,11 @@ pub(in crate::http::response) struct ResponseBuffer {
     /// True once a limit has kept the reservation from growing.
     is_at_limit: bool,
     disk: Rc<BufferDisk>,
-    file: Option<BufferFile>,
+    file: BufferFile,
+    file_bytes: u64,
+    /// Positions in the file whose pieces have left it.
+    free_places: Vec<u64>,
+    /// True once a write has failed. The file then grows no more.
     has_write_failed: bool,
     disk_work: Option<Pin<Box<dyn Future<Output = DiskResult>>>>,
 }
@@ -65,6 +77,8 @@ impl ResponseBuffer {
             is_at_limit: false,
             disk: Rc::clone(disk),
             file: disk.new_file(),
+            file_bytes: 0,
+            free_places: Vec::new(),
             has_write_failed: false,
             disk_work: None,
         }
@@ -75,7 +89,7 @@ impl ResponseBuffer {
         self.accepted - self.sent
     }
 
-    /// Returns true if the buffer can never hold enough to free a node.
+    /// Returns true once the node had to wait because the buffer cannot grow.
     pub(super) fn is_full(&self) -> bool {
         self.is_at_limit || self.has_write_failed
     }
@@ -104,8 +118,8 @@ impl ResponseBuffer {
         }
 
         let count = data.len().min(PIECE_BYTES - self.tail.len());
-        self.is_at_limit = self.is_at_limit || !self.reservation.grow_to(self.accepted + count as u64);
-        if self.is_at_limit {
+        if !self.reservation.grow_to(self.len() + count as u64) {
+            self.is_at_limit = true;
             return 0;
         }
 
@@ -119,6 +133,7 @@ impl ResponseBuffer {
         let tail = std::mem::take(&mut self.tail);
         self.pieces.push_back(BufferPiece {
             offset: self.accepted - tail.len() as u64,
+            place: 0,
             bytes: Some(tail.into()),
         });
         self.memory_pieces += 1;
@@ -168,40 +183,56 @@ impl ResponseBuffer {
     }
 
     /// Returns the read of the piece that the client needs next, or else the write of the one that it needs last.
-    fn next_disk_work(&self) -> Option<Pin<Box<dyn Future<Output = DiskResult>>>> {
-        let file = self.file.as_ref()?;
-
+    fn next_disk_work(&mut self) -> Option<Pin<Box<dyn Future<Output = DiskResult>>>> {
         let first = self.pieces.front()?;
         if first.bytes.is_none() {
-            let reading = file.read(first.offset, PIECE_BYTES);
+            let reading = self.file.read(first.place, PIECE_BYTES);
             return Some(Box::pin(async { DiskResult::Read(reading.await) }));
         }
 
-        if self.memory_pieces < MEMORY_PIECES_MAX || self.has_write_failed {
+        if self.memory_pieces < MEMORY_PIECES_MAX {
             return None;
         }
         // Only the first piece can be short, and it is not the newest of several.
         let mut newest_first = self.pieces.iter().rev();
         let (offset, bytes) = newest_first.find_map(|piece| Some((piece.offset, piece.bytes.clone()?)))?;
-        let writing = file.write(offset, bytes);
-        Some(Box::pin(async move { DiskResult::Written(offset, writing.await) }))
+        let (place, needed_bytes) = match self.free_places.pop() {
+            Some(place) => (place, 0),
+            None if self.has_write_failed => return None,
+            None => (self.file_bytes, PIECE_BYTES as u64),
+        };
+
+        let writing = self.file.write(place, bytes, needed_bytes);
+        Some(Box::pin(async move {
+            let result = writing.await;
+            DiskResult::Written { offset, place, result }
+        }))
     }
 
     fn finish_disk_work(&mut self, result: DiskResult) -> io::Result<()> {
         match result {
-            DiskResult::Written(offset, Ok(())) => {
+            DiskResult::Written {
+                offset,
+                place,
+                result: Ok(()),
+            } => {
+                self.file_bytes = self.file_bytes.max(place + PIECE_BYTES as u64);
                 // The client may have reached the piece meanwhile.
                 let position = self.pieces.binary_search_by_key(&offset, |piece| piece.offset);
                 if let Ok(position @ 1..) = position {
                     self.pieces[position].bytes = None;
+                    self.pieces[position].place = place;
                     self.memory_pieces -= 1;
+                } else {
+                    self.free_places.push(place);
                 }
             }
-            DiskResult::Written(_, Err(error)) => {
+            DiskResult::Written { result: Err(error), .. } => {
                 self.disk.log_failure(&error);
                 self.has_write_failed = true;
             }
             DiskResult::Read(Ok(bytes)) => {
+                self.free_places.push(self.pieces[0].place);
                 self.pieces[0].bytes = Some(bytes);
                 self.memory_pieces += 1;
             }

@@ -1,11 +1,8 @@
 //! Reads a response ahead of a client that has fallen behind, so that its node is free for other requests.
 //!
-//! This file decides when that begins. `buffer.rs` keeps the bytes, `file.rs` moves them to the disk and back, and
-//! `space.rs` has the limits that all workers share.
+//! This file decides when that begins. `buffer.rs` keeps the bytes, in memory and in a file of `buffer_disk/`.
 
 mod buffer;
-mod file;
-mod space;
 #[cfg(test)]
 mod tests;
 
@@ -23,9 +20,6 @@ use crate::http::message::ResponseHead;
 use crate::http::upstream_connection::UpstreamConnection;
 use crate::listener_counters::increment;
 use crate::stream::{BufferedStream, Framed, Stream};
-
-pub(crate) use file::BufferDisk;
-pub use space::BufferSpace;
 
 /// Age of a response from which on a wait for its client means that the client has fallen behind. Fast clients are
 /// waited for too, but their responses end sooner.

@@ -9,8 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::timeout;
 
 use super::buffer::{MEMORY_PIECES_MAX, PIECE_BYTES, ResponseBuffer};
-use super::space::STEP_BYTES;
-use super::{BufferDisk, BufferSpace};
+use crate::http::buffer_disk::{BufferDisk, BufferSpace, STEP_BYTES};
 
 fn address(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -51,7 +50,7 @@ async fn the_client_gets_all_bytes_in_order_whatever_its_pace_and_the_disk() {
     let missing = folder.path().join("missing");
     let body: Vec<u8> = (0..1_500_000_u32).map(|position| (position % 251) as u8).collect();
 
-    for (seed, path) in (0..12).zip([folder.path(), &missing, Path::new("")].into_iter().cycle()) {
+    for (seed, path) in (0..12).zip([folder.path(), &missing].into_iter().cycle()) {
         let mut rng = Rng::from_seed(seed);
         let mut buffer = new_buffer(path);
         let (mut client, mut reader) = duplex(1 + rng.below(100_000));
@@ -83,7 +82,8 @@ async fn the_client_gets_all_bytes_in_order_whatever_its_pace_and_the_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_disk_a_buffer_holds_only_its_memory() {
-    let mut buffer = new_buffer(Path::new(""));
+    let folder = tempfile::tempdir().unwrap();
+    let mut buffer = new_buffer(&folder.path().join("missing"));
     let (mut client, _reader) = duplex(1);
 
     let body = vec![0; 1_000_000];

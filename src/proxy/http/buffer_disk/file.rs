@@ -1,4 +1,4 @@
-//! The file of a response buffer. It has no name, so nothing is left of it after a crash. Only other threads use it.
+//! The file of a buffer. It has no name, so nothing is left of it after a crash. Only other threads use it.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +21,7 @@ const THREADS_MAX: usize = 4;
 
 /// The access of one worker to the disk with the buffers.
 pub(crate) struct BufferDisk {
-    folder: Option<Arc<Path>>,
+    folder: Arc<Path>,
     threads: Arc<Semaphore>,
     failures: LogThrottle,
 }
@@ -29,31 +29,31 @@ pub(crate) struct BufferDisk {
 impl BufferDisk {
     pub(crate) fn new(space: &BufferSpace) -> Rc<Self> {
         Rc::new(Self {
-            folder: space.folder.as_deref().map(Arc::from),
+            folder: Arc::from(space.folder.as_path()),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
             failures: LogThrottle::default(),
         })
     }
 
-    /// Returns the file for a new buffer, which is created by its first write; `None` if the peer has no folder.
-    pub(super) fn new_file(&self) -> Option<BufferFile> {
-        Some(BufferFile {
-            folder: Arc::clone(self.folder.as_ref()?),
+    /// Returns the file for a new buffer, which is created by its first write.
+    pub(in crate::http) fn new_file(&self) -> BufferFile {
+        BufferFile {
+            folder: Arc::clone(&self.folder),
             threads: Arc::clone(&self.threads),
             file: Arc::default(),
-        })
+        }
     }
 
-    pub(super) fn log_failure(&self, error: &io::Error) {
+    pub(in crate::http) fn log_failure(&self, error: &io::Error) {
         if let Some(times) = self.failures.count_and_take_if_due(sys::now()) {
-            tracing::warn!(%error, times,
-                "Cannot buffer a response on the disk, so its slow client occupies a node. Check the disk of data_dir.");
+            tracing::warn!(%error, folder = %self.folder.display(), times,
+                "Cannot buffer a body on the disk, so a slow client may occupy a node. Check the disk of this folder.");
         }
     }
 }
 
 /// The file of one buffer.
-pub(super) struct BufferFile {
+pub(in crate::http) struct BufferFile {
     folder: Arc<Path>,
     threads: Arc<Semaphore>,
     file: Arc<LazyFile>,
@@ -71,16 +71,23 @@ impl Drop for LazyFile {
 }
 
 impl BufferFile {
-    /// Writes bytes at a position, unless the disk is nearly full.
-    pub(super) fn write(&self, offset: u64, bytes: Bytes) -> impl Future<Output = io::Result<()>> + use<> {
+    /// Writes bytes at a position. Fails unless the disk has `needed_bytes` free beside its reserve, which are 0 where
+    /// the file already has space.
+    pub(in crate::http) fn write(
+        &self,
+        offset: u64,
+        bytes: Bytes,
+        needed_bytes: u64,
+    ) -> impl Future<Output = io::Result<()>> + use<> {
         let folder = Arc::clone(&self.folder);
         let lazy = Arc::clone(&self.file);
 
         on_disk_thread(Arc::clone(&self.threads), move || {
-            // The margin is for the writes of other threads between this check and the write.
-            let disk = rustix::fs::statvfs(&*folder)?;
-            if disk.f_bavail.saturating_mul(disk.f_frsize) < DISK_RESERVE_BYTES + 8 * STEP_BYTES {
-                return Err(io::Error::new(io::ErrorKind::StorageFull, "only 1 GiB or less is free"));
+            if needed_bytes > 0 && usable_bytes(&folder)? < needed_bytes {
+                return Err(io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "too little is free beside the last 1 GiB",
+                ));
             }
 
             let file = match lazy.0.get() {
@@ -95,7 +102,7 @@ impl BufferFile {
     }
 
     /// Reads bytes that were written before.
-    pub(super) fn read(&self, offset: u64, length: usize) -> impl Future<Output = io::Result<Bytes>> + use<> {
+    pub(in crate::http) fn read(&self, offset: u64, length: usize) -> impl Future<Output = io::Result<Bytes>> + use<> {
         let lazy = Arc::clone(&self.file);
 
         on_disk_thread(Arc::clone(&self.threads), move || {
@@ -105,4 +112,12 @@ impl BufferFile {
             Ok(bytes.into())
         })
     }
+}
+
+/// Returns the free space of the disk with this folder, less the reserve.
+fn usable_bytes(folder: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(folder)?;
+    // The margin is for the writes of other threads between this check and the write.
+    let kept_free = DISK_RESERVE_BYTES + 8 * STEP_BYTES;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(kept_free))
 }

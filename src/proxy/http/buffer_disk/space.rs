@@ -10,15 +10,17 @@ use evenkeel_core::balance::hash::hash_bytes;
 use evenkeel_core::model::bounds::{CLIENT_BUFFERS_BYTES_MAX, PEER_BUFFERS_BYTES_MAX, RESPONSE_BUFFER_BYTES_MAX};
 
 /// The unit in which space is reserved. It also limits the number of buffers, and so their memory and their files.
-pub(super) const STEP_BYTES: u64 = 2 * 1024 * 1024;
+pub(in crate::http) const STEP_BYTES: u64 = 2 * 1024 * 1024;
 /// Number of counters for clients. Clients with the same counter share one limit.
 const CLIENT_COUNTERS: u16 = 1_024;
+/// The folder for the files of a peer without a data folder. `/tmp` is often in memory.
+const TEMPORARY_FOLDER: &str = "/var/tmp";
 
 /// The space for the responses that a peer reads ahead.
 #[derive(Debug)]
 pub struct BufferSpace {
-    /// The folder for files; `None`: there is only memory.
-    pub(super) folder: Option<PathBuf>,
+    /// The folder for files.
+    pub(super) folder: PathBuf,
     reserved: AtomicU64,
     reserved_by_client: Box<[AtomicU64]>,
 }
@@ -28,14 +30,18 @@ impl BufferSpace {
     pub fn new(data_folder: &Path) -> Self {
         let has_folder = !data_folder.as_os_str().is_empty();
         Self {
-            folder: has_folder.then(|| data_folder.to_owned()),
+            folder: if has_folder {
+                data_folder.to_owned()
+            } else {
+                TEMPORARY_FOLDER.into()
+            },
             reserved: AtomicU64::new(0),
             reserved_by_client: (0..CLIENT_COUNTERS).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
     /// Reserves space for a response to this client; `None` if that would exceed a limit.
-    pub(super) fn reserve(self: &Arc<Self>, client: IpAddr, bytes: u64) -> Option<SpaceReservation> {
+    pub(in crate::http) fn reserve(self: &Arc<Self>, client: IpAddr, bytes: u64) -> Option<SpaceReservation> {
         let hash = match client.to_canonical() {
             IpAddr::V4(address) => hash_bytes(&address.octets()),
             // One internet connection has all addresses that begin with the same 64 bits.
@@ -53,7 +59,7 @@ impl BufferSpace {
 
 /// The space of one response. It is released when this is dropped.
 #[derive(Debug)]
-pub(super) struct SpaceReservation {
+pub(in crate::http) struct SpaceReservation {
     space: Arc<BufferSpace>,
     counter: usize,
     bytes: u64,
@@ -61,7 +67,7 @@ pub(super) struct SpaceReservation {
 
 impl SpaceReservation {
     /// Makes the reservation at least this large. Returns false, and changes nothing, if that would exceed a limit.
-    pub(super) fn grow_to(&mut self, bytes: u64) -> bool {
+    pub(in crate::http) fn grow_to(&mut self, bytes: u64) -> bool {
         if bytes <= self.bytes {
             return true;
         }
