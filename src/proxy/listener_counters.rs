@@ -136,7 +136,7 @@ counts! {
         connections_moved,
         /// Responses ended because their client did not read them, and their node or their memory was needed.
         stalled_readers_cut,
-        /// Responses whose node had to wait for a slow client, because a limit of the buffers or the disk was reached.
+        /// Bodies whose node had to wait for a slow client, because a limit of the buffers or the disk was reached.
         buffers_full,
         /// Clients that disconnected before their response was complete.
         clients_gone,

@@ -67,6 +67,15 @@ impl Stream {
         }
     }
 
+    /// Lets writes wait while the other side reads nothing. Otherwise, the kernel accepts several MB.
+    pub(crate) fn limit_unsent_bytes(&self) {
+        const UNSENT_BYTES_MAX: u32 = 64 * 1024;
+        if let Some(tcp) = self.tcp() {
+            // Best effort: a Unix socket has no such option.
+            let _ = SockRef::from(tcp).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+        }
+    }
+
     /// Acknowledges the received packets now, for a side that gets no bytes yet and may wait for that before it sends.
     pub(crate) fn send_delayed_ack(&self) {
         if let Some(tcp) = self.tcp() {

@@ -33,9 +33,13 @@ struct Setup {
 
 impl Setup {
     fn start() -> Self {
+        Self::start_with(|settings| settings)
+    }
+
+    fn start_with(change: impl FnOnce(Settings) -> Settings) -> Self {
         let node = TestNode::start("a");
         node.set_behavior("/count", Behavior::of_target("/digest"));
-        let mut front = Front::start(&Settings::one("web", "http", [node.address()]));
+        let mut front = Front::start(&change(Settings::one("web", "http", [node.address()])));
         assert_eq!(RawClient::connect(front.listener("web")).get("/").status, 200);
         let resident_before = procfs::forget_peak(front.pid());
         Self {
@@ -209,7 +213,7 @@ fn slow_bodies_pass_in_both_directions() {
 
 #[test]
 fn a_node_that_does_not_read_causes_backpressure() {
-    let mut setup = Setup::start();
+    let mut setup = Setup::start_with(|settings| settings.pool_line("buffer = 0"));
     setup.node.set_behavior(
         "/stuck",
         Behavior {

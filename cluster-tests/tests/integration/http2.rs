@@ -445,7 +445,7 @@ fn empty_and_interim_responses_and_expect_continue_are_forwarded() {
 #[test]
 fn an_early_response_ends_the_upload_without_an_error() {
     let node = TestNode::start("a");
-    let peer = Peer::start(&settings_for(&[&node]).pool_line("buffer_wait = '10ms'"));
+    let peer = Peer::start(&settings_for(&[&node]).pool_line("buffer = 0"));
     let client = Http2::connect(peer.listener("web"));
     let (response, mut stream) = client.begin(http2::request("POST", "/early"));
     client.run(async {

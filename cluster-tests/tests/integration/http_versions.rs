@@ -145,7 +145,13 @@ fn each_kind_of_body_and_failure_has_the_same_result_in_all_versions() {
             Some(Some("2000000")),
         ),
         ("POST", "/", Body::Unknown(0), plain(200, 2), None),
-        ("POST", "/", Body::Unknown(2_000_000), plain(200, 2), Some(None)),
+        (
+            "POST",
+            "/",
+            Body::Unknown(2_000_000),
+            plain(200, 2),
+            Some(Some("2000000")),
+        ),
         ("PUT", "/", Body::WithTrailer(5), plain(200, 2), Some(None)),
         (
             "POST",

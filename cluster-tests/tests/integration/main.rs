@@ -95,4 +95,5 @@ mod three_peers;
 mod tls;
 mod tls_handshakes;
 mod traces;
+mod upload_buffers;
 mod uploads;

@@ -549,7 +549,7 @@ fn an_early_response_reaches_a_client_that_is_still_sending() {
             ..Behavior::status(413)
         },
     );
-    let front = Front::start(&settings(&[&node]));
+    let front = Front::start(&settings(&[&node]).pool_line("buffer = 0"));
     let mut client = RawClient::connect(front.listener("web"));
     client
         .send("POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 100000000\r\n\r\n")

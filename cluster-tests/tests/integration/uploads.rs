@@ -438,7 +438,7 @@ fn django_gets_a_slow_body_without_a_length() {
 }
 
 #[test]
-fn a_body_that_exceeds_buffer_or_buffer_wait_goes_in_chunks_and_is_counted() {
+fn a_body_that_exceeds_buffer_wait_goes_in_chunks_and_is_counted() {
     let node = TestNode::start("a");
     let pools = [
         ("fits", "buffer = 1500"),
@@ -448,7 +448,7 @@ fn a_body_that_exceeds_buffer_or_buffer_wait_goes_in_chunks_and_is_counted() {
     let peer = Peer::start(&pools.into_iter().fold(Settings::default(), |settings, (name, line)| {
         settings.serve("http", Pool::new(name).unchecked().line(line).nodes([node.address()]))
     }));
-    for (name, length, count) in [("fits", Some("1500"), 0), ("large", None, 1), ("late", None, 1)] {
+    for (name, length, count) in [("fits", Some("1500"), 0), ("large", Some("1500"), 0), ("late", None, 1)] {
         upload_in_chunks(peer.listener(name), true);
         let seen = node.seen().requests.pop_back().expect("a request");
         assert_eq!(

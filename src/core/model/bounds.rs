@@ -228,8 +228,8 @@ pub const EXTERNAL_CHECK_FIELDS_MAX: usize = 32;
 pub const MIRRORS_MAX: usize = 256;
 /// Maximum size of a PROXY header of version 2 with its extra fields, in bytes.
 pub const PROXY_HEADER_BYTES_MAX: usize = 8 * 1024;
-/// Maximum size of all request bodies together that a process reads before it picks a node, in bytes. If there are
-/// more, nodes get them as they arrive. Bodies without a length wait instead, except for one of up to this size.
+/// Maximum memory of all request bodies together that a process reads before it picks a node, in bytes. Further
+/// bodies wait on the disk.
 pub const BODY_BUFFERS_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum memory of all responses together that a process holds for clients that do not read them, in bytes.
 pub const STALLED_RESPONSES_BYTES_MAX: u64 = 128 * 1024 * 1024;
@@ -239,7 +239,7 @@ pub const RESPONSE_BUFFER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub const CLIENT_BUFFERS_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// The same for all responses of a peer.
 pub const PEER_BUFFERS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// The free space that responses leave on the disk of the data folder, for votes and the catalog.
+/// The free space that buffers leave on the disk of the data folder, for votes and the catalog.
 pub const DISK_RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
 /// Maximum size of a request body that is kept for a retry of an idempotent request, in bytes.
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;

@@ -152,12 +152,13 @@ section! {
         /// Maximum size of a request body. Requests with a larger one get 413, and their nodes get nothing of what
         /// exceeds the limit.
         max_body: Option<u64> = BYTES.optional("unlimited"),
-        /// Maximum size of a request body that is received completely before a node is selected, so that slow clients
-        /// occupy no node. Larger bodies are forwarded as they arrive. With 0, all are.
+        /// Size up to which a request body waits in memory until it is complete, so that slow clients occupy no node.
+        /// Larger bodies of slow clients, and those without a length, wait on the disk. With 0, all bodies are
+        /// forwarded as they arrive. See docs/reference/nodes.md.
         buffer: u64 = BYTES.default("1MB"),
-        /// Time that a request body without `Content-Length` may take to arrive in `buffer`, so that the node is told
-        /// its length. Slower ones are forwarded in chunks, which some applications take for an empty body. With
-        /// `"0s"` or `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
+        /// Time that a request body without `Content-Length` may take to arrive, so that the node is told its length.
+        /// Each 50 kB add a second, up to 12 times this time. Slower bodies are forwarded in chunks. With `"0s"` or
+        /// `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
         buffer_wait: Duration = duration("0s", "1h").default("5s"),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),

@@ -287,8 +287,8 @@ metrics! {
     LISTENER_UPGRADES = Counter "evenkeel_listener_upgrades_total" ["listener"]
         "Connections upgraded (WebSockets).";
     LISTENER_REQUESTS_CHUNKED = Counter "evenkeel_listener_requests_chunked_total" ["listener"]
-        "Requests whose body went to an HTTP/1.1 pool in chunks, without a length: it exceeded buffer or buffer_wait \
-            or the memory for buffers, or it had trailers.";
+        "Requests whose body went to an HTTP/1.1 pool in chunks, without a length: it took too long, did not fit \
+            on the disk, or had trailers.";
     LISTENER_MIRRORS = Counter "evenkeel_listener_mirrors_total" ["listener"]
         "Copies of requests sent to other pools (mirroring).";
     LISTENER_RESPONSES_BUFFERED = Counter "evenkeel_listener_responses_buffered_total" ["listener"]

@@ -10,6 +10,7 @@ use tokio::task::yield_now;
 
 use super::buffer::{BufferPool, BufferSize};
 use super::http::body::{DecodeStep, Decoder, Encoder};
+use super::http::buffer_disk::UploadFile;
 use super::http::compress::Codec;
 use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
@@ -49,7 +50,11 @@ pub(crate) struct Pump {
     direct: usize,
     /// A copy of the body so far, to send it again; `None`: the body is too long, or no copy is needed.
     replay_copy: Option<Vec<u8>>,
+    /// The beginning of the body, which is written before anything is taken from the source.
+    file: Option<Box<UploadFile>>,
     state: State,
+    /// True if the end of the body is an error, and does not reach the sink.
+    forbids_end: bool,
     /// True if the trailers of the body are dropped.
     drops_trailers: bool,
     /// Bytes of data taken from the source connection.
@@ -117,7 +122,9 @@ impl Pump {
             trailers: Fields::default(),
             direct: 0,
             replay_copy: None,
+            file: None,
             state: State::Moving,
+            forbids_end: false,
             drops_trailers: false,
             bytes_moved: 0,
             has_read: false,
@@ -179,6 +186,27 @@ impl Pump {
         self.bytes_moved = body.len() as u64;
         self.has_read = true;
         self.replay_copy = keeps_copy.then_some(body);
+    }
+
+    /// Continues a body whose beginning is in `file`. The pump keeps no copy of it.
+    pub(crate) fn continue_from_file(&mut self, file: Box<UploadFile>) {
+        self.file = Some(file);
+        self.has_read = true;
+    }
+
+    /// Sets whether the pump fails at the end of the body, before the sink has got all of it.
+    pub(crate) fn forbid_end(&mut self, is_forbidden: bool) {
+        self.forbids_end = is_forbidden;
+    }
+
+    /// Returns true if the body has ended although [`Pump::forbid_end`] forbids that.
+    pub(crate) fn is_at_forbidden_end(&self) -> bool {
+        self.forbids_end && self.decoder.remaining() == Some(0)
+    }
+
+    /// Returns the data that a pump with [`Encoder::Keep`] has collected. The caller may take it away.
+    pub(crate) fn collected(&mut self) -> &mut Vec<u8> {
+        self.replay_copy.get_or_insert_default()
     }
 
     /// Returns the trailers of the body that have arrived.
@@ -259,6 +287,7 @@ impl Pump {
             self.replay_copy = None;
         }
         from.input.consume(std::mem::take(&mut self.direct));
+        self.file = None;
         self.state = State::Done;
         std::mem::replace(&mut self.decoder, Decoder::Ended)
     }
@@ -269,7 +298,7 @@ impl Pump {
     }
 
     /// Moves the bytes that can be moved now. Ready once the body has ended and everything is written. With
-    /// [`Encoder::Keep`], it is also ready before the end, once it has more than `replay_bytes_max` bytes.
+    /// [`Encoder::Keep`], it is also ready before the end, once it holds more than `replay_bytes_max` bytes.
     pub(crate) fn poll<A, B>(
         &mut self,
         cx: &mut Context<'_>,
@@ -282,6 +311,10 @@ impl Pump {
         A: AsyncRead + Framed + Unpin,
         B: AsyncWrite + Framed + Unpin,
     {
+        if self.file.is_some() {
+            ready!(self.poll_file(cx, to))?;
+        }
+
         let turn_bytes = if self.codec.is_some() {
             COMPRESSED_TURN_BYTES
         } else {
@@ -306,9 +339,7 @@ impl Pump {
             match self.state {
                 State::Done => return Poll::Ready(Ok(())),
                 State::Flushing => ready!(self.poll_finish(cx, to))?,
-                State::Moving if self.encoder == Encoder::Keep && self.bytes_moved > replay_bytes_max as u64 => {
-                    return Poll::Ready(Ok(()));
-                }
+                State::Moving if self.has_collected_over(replay_bytes_max) => return Poll::Ready(Ok(())),
                 State::Moving if wants_input => {
                     // Written data must not stay in a TLS layer while the source is silent.
                     if let Poll::Ready(Err(error)) = Pin::new(&mut *to).poll_flush(cx) {
@@ -326,6 +357,34 @@ impl Pump {
                 State::Moving => {}
             }
         }
+    }
+
+    fn has_collected_over(&self, bytes: usize) -> bool {
+        self.encoder == Encoder::Keep && self.replay_copy.as_ref().is_some_and(|copy| copy.len() > bytes)
+    }
+
+    /// Writes the head and the part of the body that is in a file. Ready once the file has no more.
+    fn poll_file<B: AsyncWrite + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: &mut B,
+    ) -> Poll<Result<(), PumpError>> {
+        // A wait for the disk must not count against the client.
+        self.waits_for = PumpSide::Sink;
+        while let Some(file) = &mut self.file {
+            if self.out_written < self.out.len() {
+                ready!(self.poll_write_before(cx, &[], to)).map_err(PumpError::Write)?;
+                continue;
+            }
+
+            let piece = ready!(file.poll_piece(cx)).map_err(PumpError::Read)?;
+            if piece.is_empty() {
+                self.file = None;
+            }
+            self.encoder.write_data(&piece, &mut self.out);
+            self.bytes_moved += piece.len() as u64;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Moves a body that is in memory, like [`Pump::poll`], but without copying it. The body must need neither chunks nor
@@ -444,7 +503,12 @@ impl Pump {
         replay_bytes_max: usize,
     ) -> Result<bool, PumpError> {
         while self.state == State::Moving && self.direct == 0 && self.out.len() < out_bytes_max {
-            match self.decoder.decode_next(from.input.filled(), &mut self.trailers)? {
+            let step = self.decoder.decode_next(from.input.filled(), &mut self.trailers)?;
+            if self.is_at_forbidden_end() {
+                return Err(ProtocolError::Incomplete.into());
+            }
+
+            match step {
                 DecodeStep::Data { skip, len } => {
                     from.input.consume(skip);
                     self.has_read = true;
@@ -481,7 +545,7 @@ impl Pump {
     ) -> io::Result<bool> {
         let ahead = self.decoder.plain_bytes_ahead();
         let is_unchanged = ahead > 0 && self.encoder == Encoder::Plain && self.replay_copy.is_none();
-        if !is_unchanged {
+        if !is_unchanged || self.forbids_end {
             return Ok(false);
         }
         let (Some(source), Some(sink)) = (from.io.plain_socket(), to.plain_socket()) else {

@@ -1,7 +1,7 @@
 //! Limits the memory that the bodies of all workers use together while they wait for a client or a node.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use evenkeel_core::model::bounds::{BODY_BUFFERS_BYTES_MAX, H2_WINDOW_GROWTH_BYTES_MAX, STALLED_RESPONSES_BYTES_MAX};
 
@@ -20,8 +20,6 @@ const FAIR_SHARE_DIVISOR: u64 = 8;
 pub(super) struct MemoryLimit {
     used: AtomicU64,
     max: u64,
-    /// True while one body may exceed the limit.
-    is_reserve_taken: AtomicBool,
 }
 
 impl MemoryLimit {
@@ -29,7 +27,6 @@ impl MemoryLimit {
         Self {
             used: AtomicU64::new(0),
             max,
-            is_reserve_taken: AtomicBool::new(false),
         }
     }
 
@@ -44,17 +41,12 @@ impl MemoryLimit {
 pub(crate) struct BodyMemory {
     limit: &'static MemoryLimit,
     bytes: u64,
-    has_reserve: bool,
 }
 
 impl BodyMemory {
     /// Creates an empty share.
     pub(super) fn new(limit: &'static MemoryLimit) -> Self {
-        Self {
-            limit,
-            bytes: 0,
-            has_reserve: false,
-        }
+        Self { limit, bytes: 0 }
     }
 
     /// Counts a buffer of this size. Returns false if all buffers together exceed their limit.
@@ -85,21 +77,8 @@ impl BodyMemory {
         permitted
     }
 
-    /// Returns true if a body that can wait for memory may grow now. At the limit, one body at a time takes a reserve
-    /// and goes on. Otherwise, all would wait for each other.
-    pub(super) fn claim_room(&mut self) -> bool {
-        if self.limit.has_room() {
-            return true;
-        }
-        self.has_reserve = self.has_reserve || !self.limit.is_reserve_taken.swap(true, Relaxed);
-        self.has_reserve
-    }
-
     /// Gives the share back.
     pub(super) fn release(&mut self) {
-        if std::mem::take(&mut self.has_reserve) {
-            self.limit.is_reserve_taken.store(false, Relaxed);
-        }
         // Most bodies have none, and all workers share the counter.
         if self.bytes > 0 {
             self.limit.used.fetch_sub(std::mem::take(&mut self.bytes), Relaxed);
@@ -110,26 +89,5 @@ impl BodyMemory {
 impl Drop for BodyMemory {
     fn drop(&mut self) {
         self.release();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_body_at_a_time_grows_beyond_the_limit() {
-        static LIMIT: MemoryLimit = MemoryLimit::new(100);
-        let mut bodies = [(); 3].map(|()| BodyMemory::new(&LIMIT));
-        assert_eq!(bodies.each_mut().map(|body| body.grow_to(60)), [true, false, false]);
-        assert_eq!(bodies.each_mut().map(BodyMemory::claim_room), [true, false, false]);
-        let [first, mut second, mut third] = bodies;
-        drop(first);
-        assert_eq!(
-            [third.claim_room(), second.claim_room(), third.claim_room()],
-            [true, false, true]
-        );
-        third.release();
-        assert_eq!([second.claim_room(), third.claim_room()], [true, true]);
     }
 }

@@ -6,6 +6,7 @@ use evenkeel_core::view::PickedNode;
 
 use super::body::Decoder;
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
+use super::buffer_disk::UploadFile;
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::routing::RoutingResult;
@@ -25,6 +26,10 @@ pub(crate) struct Exchange {
     pub(crate) routed: RoutingResult,
     /// The part of the request that the next attempt can send. During an attempt, `upload` has it.
     pub(crate) replay: Replay,
+    /// The part of the body before that of `replay`, until the first attempt sends it.
+    pub(super) upload_file: Option<Box<UploadFile>>,
+    /// True if the body could not be buffered, so that a success counts only after the node has taken all of it.
+    pub(super) must_take_body: bool,
     /// The memory of a body that was read before a node was picked.
     pub(crate) body_memory: BodyMemory,
     /// Moves the request from the client to the node.
@@ -49,6 +54,8 @@ impl Exchange {
             response: ResponseHead::default(),
             routed: RoutingResult::default(),
             replay: Replay::Whole,
+            upload_file: None,
+            must_take_body: false,
             body_memory: BodyMemory::new(&REQUEST_BUFFERS),
             upload: Pump::without_message(),
             download: Pump::without_message(),
@@ -111,6 +118,12 @@ impl Exchange {
         self.download.waits_for() == PumpSide::Source && !(sends_body && self.upload.waits_for() == PumpSide::Source)
     }
 
+    /// Returns true if the response reports a success, and the node has yet to take a body that could not be buffered.
+    /// Django responds in this way to a body without a length, which it takes for empty.
+    pub(super) fn is_success_early(&self) -> bool {
+        self.must_take_body && !self.upload.is_done() && (200..300).contains(&self.response.status)
+    }
+
     /// Counts the response of this node, which is not forwarded to the client.
     pub(super) fn record_discarded_response(&mut self, picked: &PickedNode) {
         count_response(self.response.status, picked);
@@ -125,6 +138,8 @@ impl Exchange {
         self.response.clear_and_shrink();
         self.routed = RoutingResult::default();
         self.replay = Replay::Whole;
+        self.upload_file = None;
+        self.must_take_body = false;
         self.body_memory.release();
         self.timeline = Timeline::default();
         self.upload = Pump::without_message();

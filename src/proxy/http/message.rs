@@ -149,15 +149,6 @@ impl RequestHead {
         };
     }
 
-    /// Returns true if the body may be read before a node of this pool is picked.
-    pub(crate) fn may_buffer_body(&self, pool: &Pool) -> bool {
-        match self.length {
-            _ if self.upgrade => false,
-            Length::Counted(length) => length <= pool.buffer,
-            _ => !self.expects_continue || pool.waits_for_body_length(),
-        }
-    }
-
     /// Returns true if the request can be sent again if its node closes the connection: its method permits that, and
     /// its whole body is kept in memory until then.
     pub(crate) fn is_always_replayable(&self) -> bool {

@@ -99,6 +99,11 @@ impl StatusReply {
         reason: "the upstream server sent an invalid response",
         retry_after_s: None,
     };
+    pub(crate) const BODY_IGNORED: Self = Self {
+        status: 502,
+        reason: "the upstream server did not read the request body",
+        retry_after_s: None,
+    };
     pub(crate) const TIMEOUT: Self = Self {
         status: 504,
         reason: "the upstream server did not respond in time",

@@ -23,6 +23,8 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
         routed,
         upload,
         replay,
+        upload_file,
+        must_take_body,
         ..
     } = exchange;
     let node_version = upstream.connection.stream.io.http_version();
@@ -47,10 +49,19 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
     let is_carried = upstream.connection.setup.carrier.is_some();
     let may_be_refused = node_version.is_http2() || (is_carried && request.has_short_body());
     let keeps_copy = routed.keeps_body_copy(request) || (may_be_refused && request.length != Length::None);
-    match replay_copy {
-        Some(body) => upload.continue_body(body, keeps_copy),
-        None if keeps_copy => upload.start_replay_copy(0),
-        None => {}
+    match (replay_copy, upload_file.take()) {
+        (Some(tail), Some(mut file)) => {
+            file.set_tail(tail);
+            upload.continue_from_file(file);
+        }
+        (Some(body), None) => upload.continue_body(body, keeps_copy),
+        (None, _) if keeps_copy => upload.start_replay_copy(0),
+        (None, _) => {}
+    }
+
+    // A body that only waits in the socket would pass for one that the node has taken.
+    if *must_take_body {
+        upstream.connection.stream.io.limit_unsent_bytes();
     }
 }
 

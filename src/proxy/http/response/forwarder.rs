@@ -25,11 +25,17 @@ use crate::request_limits::is_node_in_demand;
 use crate::settings::HttpSettings;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
 
+/// Maximum time for which a success is held back while its node has not taken the request body. If the response ends
+/// meanwhile, the client can still get an error in its place. If it goes on, it belongs to a stream in both directions.
+const EARLY_SUCCESS_HOLD: Duration = Duration::from_millis(500);
+
 /// The result of forwarding a response.
 pub(super) enum ForwardingResult {
     Whole,
     /// The node closed the connection before the end of the response, or the body is malformed.
     Cut(PumpError),
+    /// The node has completed a successful response before it has taken a request body that could not be buffered.
+    BodyIgnored,
     /// The client has disconnected.
     ClientGone,
     /// The rest of the request body is malformed or too large, as the reply says.
@@ -56,7 +62,7 @@ impl ForwardingResult {
     pub(super) fn exchange_end(&self) -> ExchangeEnd {
         match self {
             Self::Whole => ExchangeEnd::Whole,
-            Self::Cut(_) => ExchangeEnd::NodeCut,
+            Self::Cut(_) | Self::BodyIgnored => ExchangeEnd::NodeCut,
             Self::ClientGone | Self::ClientFault(_) => ExchangeEnd::ClientGone,
             Self::Idle | Self::Stalled => ExchangeEnd::Idle,
             Self::Drained => ExchangeEnd::Drained,
@@ -112,6 +118,8 @@ pub(super) struct ResponseForwarder<'s, 'a> {
     /// `None` unless the response waits for the client.
     stall: Option<Stall>,
     read_ahead: ReadAhead,
+    /// The time until which the client gets nothing of an early success.
+    held_until: Option<Instant>,
     pub(super) client_ended: bool,
     /// True if the client connection must be reset when this value is dropped early, because the peer stops and drops
     /// its tasks. Otherwise the client could take an incomplete response for a complete one.
@@ -133,6 +141,8 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         now: Instant,
         must_reset: bool,
     ) -> Self {
+        let is_success_early = connection.exchange.is_success_early();
+        connection.exchange.download.forbid_end(is_success_early);
         Self {
             connection,
             upstream,
@@ -141,6 +151,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             checked_at: now,
             stall: None,
             read_ahead: ReadAhead::new(now),
+            held_until: is_success_early.then(|| now + EARLY_SUCCESS_HOLD),
             client_ended: false,
             must_reset,
         }
@@ -149,7 +160,12 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
     pub(super) async fn run(&mut self) -> ForwardingResult {
         let result = poll_fn(|cx| self.poll(cx)).await;
         self.must_reset = false;
-        result
+        match result {
+            ForwardingResult::Cut(_) if self.connection.exchange.download.is_at_forbidden_end() => {
+                ForwardingResult::BodyIgnored
+            }
+            result => result,
+        }
     }
 
     /// Copies the request body and the response body as far as possible. Ready once the response is complete or has
@@ -160,10 +176,39 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         if still_uses_node && worker.is_drain_expired(&self.upstream.picked.node().live) {
             return Poll::Ready(ForwardingResult::Drained);
         }
+
+        // This precedes the upload, because some servers read and discard the request body after their response.
+        if self.held_until.is_some()
+            && let Err(error) = self.read_held_response(cx)
+        {
+            return Poll::Ready(ForwardingResult::Cut(error));
+        }
         if let Some(result) = self.poll_upload(cx) {
             return Poll::Ready(result);
         }
+
+        if !self.connection.exchange.is_success_early() {
+            self.connection.exchange.download.forbid_end(false);
+            self.held_until = None;
+        }
+        if self.held_until.is_some() {
+            return Poll::Pending;
+        }
         self.poll_download(cx)
+    }
+
+    /// Reads what has arrived of a response that is held back, and fails at its end. A long one is held no longer.
+    fn read_held_response(&mut self, cx: &mut Context<'_>) -> Result<(), PumpError> {
+        let ClientConnection { context, exchange, .. } = &mut *self.connection;
+        if let Some(node) = self.upstream.connection.as_deref_mut() {
+            let buffers = &context.worker.buffers;
+            exchange.download.read_short_rest(cx, &mut node.stream, buffers)?;
+        }
+
+        if !exchange.download.may_have_short_rest() {
+            self.held_until = None;
+        }
+        Ok(())
     }
 
     /// Copies the rest of the request body to the node. Returns a result only if the client ends the exchange, by
@@ -344,6 +389,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 None if node_blocks_upload => self.last_progress_at.max(self.checked_at) + LOOK_INTERVAL,
                 None => deadline,
             };
+            let next_check = self.held_until.unwrap_or(next_check);
             self.connection.timer.set_deadline(next_check.min(deadline));
             if self.connection.timer.poll(cx).is_pending() {
                 return Poll::Pending;
@@ -358,6 +404,9 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 });
             }
 
+            if self.held_until.take().is_some() {
+                cx.waker().wake_by_ref();
+            }
             if self.read_ahead.decides_at().is_some_and(|time| now >= time) {
                 let ClientConnection { context, exchange, .. } = &*self.connection;
                 if self

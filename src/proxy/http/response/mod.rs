@@ -83,6 +83,7 @@ pub(super) async fn forward_response(
             return Ok(finish_request(connection, plan).await);
         }
         ForwardingResult::Cut(error) => report_cut_response(connection, &upstream, &error),
+        ForwardingResult::BodyIgnored => StatusReply::BODY_IGNORED,
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
         ForwardingResult::ClientFault(reply) => reply,
         ForwardingResult::Stalled => {

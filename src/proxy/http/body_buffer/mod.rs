@@ -1,25 +1,30 @@
 //! Request bodies before a node is picked: their maximum size, and those that are read first, so that a slow client
 //! occupies no place at a node, and the node is told their length.
 //!
-//! A body without a length gets `Content-Length` if it ends in time, and is otherwise forwarded in chunks. Bodies of
-//! gRPC calls are never read first. POST, PUT and PATCH requests without a body reach the node with `Content-Length:
-//! 0`.
+//! A body is collected in memory, and moves to the disk if it is larger than the `buffer` of its pool. `limits.rs`
+//! decides for how long. If the reading ends before the body does, the node gets the rest as it arrives, in chunks if
+//! there is no length. Bodies of gRPC calls are never read first. POST, PUT and PATCH requests without a body reach the
+//! node with `Content-Length: 0`.
+
+mod limits;
 
 use std::future::poll_fn;
+use std::io;
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::task::{Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use evenkeel_core::model::Pool;
-use evenkeel_core::model::bounds::BODY_BUFFERS_BYTES_MAX;
 use evenkeel_core::sys;
 use evenkeel_core::view::View;
 use tokio::io::sink;
 
+use self::limits::{BufferLimits, may_buffer_body};
 use super::body::{Decoder, Encoder};
-use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
+use super::body_memory::REQUEST_BUFFERS;
+use super::buffer_disk::UploadFile;
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
@@ -28,21 +33,26 @@ use super::message::Length;
 use super::reply::Reply;
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
-use crate::copy::Pump;
+use crate::copy::{Pump, PumpSide};
 use crate::listener_counters::increment;
 use crate::request_limits::has_few_connections_left;
 use crate::upstream_target::UpstreamTarget;
 use crate::worker::Worker;
 
-/// Maximum time until the end of a body without a length, in a pool without `buffer_wait`. If it takes longer, it may
-/// belong to a stream whose client waits for a response.
-const UNKNOWN_LENGTH_WAIT: Duration = Duration::from_millis(50);
 /// Maximum number of bytes for which a buffer gets memory before they arrive.
 const EXPECTED_MAX: u64 = 256 * 1024;
-/// Size up to which a body never waits for memory. Its connection has buffers of this size anyway.
+/// Size up to which a body stays in memory even if other bodies have used it up. Its connection has buffers of this
+/// size anyway.
 const SMALL_BODY_BYTES: usize = 16 * 1024;
-/// Interval at which a body that waits for memory checks for it.
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The reason why collecting a body in memory has ended.
+enum Collected {
+    Whole,
+    /// The time for the body is over.
+    Late,
+    /// The body may take no more memory.
+    MemoryFull,
+}
 
 /// Determines the maximum size of the request body. Returns true if the body is known to exceed it.
 pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target: &UpstreamTarget<'_>) -> bool {
@@ -70,15 +80,17 @@ pub(super) async fn read_body_ahead(
     };
 
     let request = &connection.exchange.request;
-    let needs_length = request.length == Length::Chunked && pool.waits_for_body_length();
-    if request.may_buffer_body(&pool) && (needs_length || REQUEST_BUFFERS.has_room()) {
+    if may_buffer_body(request, &pool) {
         // Both futures are boxed, so that requests that skip this branch need no memory for them.
         if request.expects_continue {
             Box::pin(ask_for_body(connection)).await?;
         }
-        Box::pin(read_body(connection, &pool, needs_length)).await?;
+        Box::pin(read_body(connection, &pool)).await?;
         set_length_if_complete(&mut connection.exchange);
         connection.exchange.stop_upload(&mut connection.client);
+
+        let lacks_length = connection.exchange.request.length == Length::Chunked;
+        connection.exchange.must_take_body |= lacks_length && pool.waits_for_body_length();
     }
 
     let node_gets_chunks = connection.exchange.request.length == Length::Chunked && !pool.http2;
@@ -120,59 +132,103 @@ pub(super) async fn ask_for_body(connection: &mut ClientConnection<'_>) -> Contr
     }
 }
 
-/// Reads the body of the request into memory, until it ends or exceeds the `buffer` of its pool, or there is no time or
-/// memory left for it. The node gets the rest as it arrives. Breaks with a reply if the body is invalid or too slow.
-///
-/// With `needs_length`, a lack of memory only pauses the reading, until the `buffer_wait` of the pool is over.
-async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
+/// Reads the body of the request until it ends, or there is no time, room or need for more. The node gets the rest as
+/// it arrives. Breaks with a reply if the body is invalid or too slow.
+async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool) -> ControlFlow<Reply> {
+    let began = sys::now();
+    let Exchange { request, routed, .. } = &connection.exchange;
+    let limits = BufferLimits::new(request, pool, routed.keeps_body_copy(request), began);
+    let mut deadlines = BodyDeadlines::new(began, None);
+    start_collecting(&mut connection.exchange);
+
+    while let Collected::MemoryFull = collect(connection, &limits, &mut deadlines).await? {
+        let upload = &connection.exchange.upload;
+        let now = sys::now();
+        if !limits.needs_disk(upload.bytes_moved(), now) {
+            break;
+        }
+
+        // The wait for the disk does not count against the client.
+        deadlines.record_progress(upload.progress(), PumpSide::Sink, now);
+        if let Err(error) = move_to_disk(&connection.context, &mut connection.exchange).await {
+            connection.context.worker.buffer_disk.log_failure(&error);
+            increment(&connection.context.listener.failures.buffers_full);
+            connection.exchange.must_take_body = true;
+            break;
+        }
+    }
+    Continue(())
+}
+
+/// Collects more of the request body in memory. Breaks with a reply if the body is invalid or too slow.
+async fn collect(
+    connection: &mut ClientConnection<'_>,
+    limits: &BufferLimits,
+    deadlines: &mut BodyDeadlines,
+) -> ControlFlow<Reply, Collected> {
     let ClientConnection {
         context,
         client,
         timer,
         exchange,
     } = connection;
-    let began = sys::now();
-    start_collecting(exchange);
-    let limits = BufferLimits::new(exchange, pool, needs_length, began);
     let Exchange {
-        upload, body_memory, ..
+        upload,
+        upload_file,
+        body_memory,
+        ..
     } = exchange;
 
-    let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            // The pump only collects the body. It is ready at the end, or once it has more than `allowed_bytes`.
-            let allowed_bytes = limits.claim_bytes(body_memory);
-            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
-            let has_memory = body_memory.grow_to(limits.copies * upload.bytes_moved());
-
             let now = sys::now();
-            let next_check = match polled {
+            let mut allowed_bytes = limits.memory_bytes(upload_file.is_some(), now);
+            if !REQUEST_BUFFERS.has_room() {
+                allowed_bytes = allowed_bytes.min(SMALL_BODY_BYTES);
+            }
+
+            // The pump only collects the body. It is ready at the end, or once it holds more than `allowed_bytes`.
+            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
+            body_memory.grow_to(limits.copies * upload.collected().len() as u64);
+
+            let wait_until = limits.wait_until(upload.bytes_moved());
+            match polled {
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
                     return Poll::Ready(Break(reply.map_or(Reply::ClientGone, Reply::Last)));
                 }
-                _ if !limits.may_wait(has_memory, now) => return Poll::Ready(Continue(())),
-                Poll::Ready(Ok(())) if limits.has_read_enough(upload) => return Poll::Ready(Continue(())),
-                Poll::Ready(Ok(())) => {
-                    // The pump has stopped for lack of memory. This wait does not count against the client.
-                    deadlines.restart(now);
-                    now + MEMORY_CHECK_INTERVAL
-                }
-                Poll::Pending => {
-                    deadlines.record_progress(upload.progress(), upload.waits_for(), now);
-                    deadlines.next_check(context.settings, upload, None)
-                }
-            };
-            timer.set_deadline(limits.wait_until.map_or(next_check, |until| until.min(next_check)));
+                Poll::Ready(Ok(())) if upload.is_done() => return Poll::Ready(Continue(Collected::Whole)),
+                _ if wait_until.is_some_and(|until| now >= until) => return Poll::Ready(Continue(Collected::Late)),
+                Poll::Ready(Ok(())) => return Poll::Ready(Continue(Collected::MemoryFull)),
+                Poll::Pending => {}
+            }
+
+            deadlines.record_progress(upload.progress(), upload.waits_for(), now);
+            let next_check = deadlines.next_check(context.settings, upload, None);
+            timer.set_deadline(wait_until.map_or(next_check, |until| until.min(next_check)));
             ready!(timer.poll(cx));
 
-            if let Break(reply) = enforce_deadlines(context, upload, &mut deadlines, now) {
+            if let Break(reply) = enforce_deadlines(context, upload, deadlines, now) {
                 return Poll::Ready(Break(reply));
             }
         }
     })
     .await
+}
+
+/// Moves the collected part of the request body to its file. After a failure, that part is still in memory.
+async fn move_to_disk(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> io::Result<()> {
+    let length = match exchange.request.length {
+        Length::Counted(length) => Some(length),
+        Length::None | Length::Chunked | Length::UntilClose => None,
+    };
+    let file = exchange
+        .upload_file
+        .get_or_insert_with(|| Box::new(UploadFile::new(&context.worker.buffer_disk)));
+
+    file.append(exchange.upload.collected(), length).await?;
+    exchange.body_memory.release();
+    Ok(())
 }
 
 /// Prepares the upload to collect the request body in memory.
@@ -191,59 +247,6 @@ fn start_collecting(exchange: &mut Exchange) {
         _ => 0,
     };
     upload.start_replay_copy(usize::try_from(expected_bytes).unwrap_or(0));
-}
-
-/// The memory and the time that reading one body ahead may take.
-struct BufferLimits {
-    bytes_max: usize,
-    /// Number of times that each byte of the body is stored.
-    copies: u64,
-    /// The time at which a body without a length is forwarded, even if it is incomplete.
-    wait_until: Option<Instant>,
-    /// True if a lack of memory pauses the reading, and false if it ends the reading.
-    waits_for_memory: bool,
-}
-
-impl BufferLimits {
-    fn new(exchange: &Exchange, pool: &Pool, needs_length: bool, began: Instant) -> Self {
-        let wait_until = match exchange.request.length {
-            Length::Counted(_) => None,
-            _ if needs_length => Some(began + pool.buffer_wait),
-            _ => Some(began + UNKNOWN_LENGTH_WAIT),
-        };
-        let is_stored_twice = pool.http2 || exchange.routed.keeps_body_copy(&exchange.request);
-        Self {
-            bytes_max: usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX),
-            copies: if is_stored_twice { 2 } else { 1 },
-            wait_until,
-            waits_for_memory: needs_length,
-        }
-    }
-
-    /// Returns the size to which the body may grow now. A body that waits for memory first claims room in `memory`.
-    fn claim_bytes(&self, memory: &mut BodyMemory) -> usize {
-        if !self.waits_for_memory {
-            return self.bytes_max;
-        }
-
-        let has_room = memory.claim_room();
-        if has_room {
-            self.bytes_max
-        } else {
-            self.bytes_max.min(SMALL_BODY_BYTES)
-        }
-    }
-
-    /// Returns true if the request may go on waiting for the rest of its body.
-    fn may_wait(&self, has_memory: bool, now: Instant) -> bool {
-        let has_time = self.wait_until.is_none_or(|until| now < until);
-        has_time && (has_memory || self.waits_for_memory)
-    }
-
-    /// Returns true if the body has ended or exceeds the buffer.
-    fn has_read_enough(&self, upload: &Pump) -> bool {
-        upload.is_done() || upload.bytes_moved() > self.bytes_max as u64
-    }
 }
 
 /// Counts a timeout and breaks with its reply if the client has been idle for too long, or sends its body too slowly.
