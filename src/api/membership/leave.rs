@@ -19,8 +19,8 @@ use crate::peer::NextStart;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Hands over the vote and the floating addresses of this peer, turns [cluster] and [[address]] in its settings into \
-comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other peer runs, or \
-the others only carry traffic, it keeps its data. It restores the settings that `join --carry-to` has changed.
+comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other running peer has \
+all of these data, it keeps them. It restores the settings that `join --carry-to` has changed.
 Take the machine out of your DNS records first. If somebody else may have had its key, change the key of the cluster.")]
 pub(crate) struct LeaveArgs {
     /// Do not ask for confirmation
@@ -46,8 +46,8 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     }
 
     let mut file = args.machine.read_settings(&machine)?;
-    // Without another running server, this one may have the last copy of the data.
-    let keeps_data = !has_other_running_server(&machine);
+    // The data go only if a running peer has all of them. A witness has the catalog, but no users or keys.
+    let keeps_data = !has_other_running_server(&machine) || machine.has_only_secrets;
     let consequence = if keeps_data {
         "keeps its catalog and users"
     } else {

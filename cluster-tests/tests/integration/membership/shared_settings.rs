@@ -72,6 +72,25 @@ url = "{}"
 }
 
 #[test]
+fn a_forced_leave_beside_a_witness_keeps_the_only_copy_of_the_users() {
+    let server = Machine::install(1, APPLIED);
+    server
+        .run(&["users", "set", "grace"], "correct horse battery\n")
+        .unwrap();
+    let witness = Machine::install(2, APPLIED);
+    witness.join(&server.invite(), &["--witness"]).unwrap();
+    wait_until("the witness", || {
+        server.get("/api/v1/machine")["others"] == serde_json::json!(["lb-2"])
+    });
+
+    let left = server.run(&["leave", "--yes", "--force"], "").unwrap();
+
+    assert!(left.contains("keeps its catalog and users"), "{left}");
+    let users = server.run(&["users"], "").unwrap();
+    assert!(users.contains("grace"), "{users}");
+}
+
+#[test]
 fn a_joined_machine_serves_a_shared_port_and_is_told_what_it_lacks() {
     let command = |name: &str| format!("[[command]]\nname = '{name}'\ncommand = ['/bin/true']\n");
     let first = Machine::install(1, &format!("{APPLIED}{}{}", command("pager"), command("common")));
