@@ -111,7 +111,7 @@ impl PeerKeys {
 section! {
     /// The keys of `[catalog]`.
     pub(super) struct CatalogKeys(parts: OptionalParts) {
-        /// Replaces the catalog of the cluster with that of the file each time the file is read. With `false`, the file
+        /// Applies the changes in the catalog of the file each time the file is read. With `false`, the file
         /// is only used to start a new cluster, and later changes are made through the API.
         follow_file: bool = Bool.derived_default(!parts.has_cluster, "true without a `[cluster]`, else false"),
         /// Takes the listeners, addresses, folders and webhooks in `[shared]` of the catalog, below those of this file.

@@ -151,7 +151,7 @@ impl<'p> PartBuilder<'p> {
             default_electors: cluster
                 .as_ref()
                 .is_none_or(|cluster| cluster.founders == Founders::Seeds),
-            file_first: *follow_file && cluster.is_none(),
+            file_first: self.resources.saved.file_edit.clone(),
             elector,
             store: Arc::clone(&self.resources.saved.store),
             versions: self.resources.saved.versions.clone(),

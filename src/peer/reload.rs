@@ -146,8 +146,8 @@ impl Peer {
         self.handles.alerts.certificates.set(certificates);
     }
 
-    /// Records the catalog from this peer's settings file after the file was read again. With `applies`, it replaces
-    /// the cluster's catalog as soon as there is a leader. Only a peer that follows its file does that.
+    /// Records the catalog from this peer's settings file after the file was read again. With `applies`, its changes go
+    /// to the cluster's catalog as soon as there is a leader. Only a peer that follows its file does that.
     pub fn file_was_read(&self, desired: &Arc<JsonObject>, applies: bool) {
         self.handles.catalog_file.set_last_read(desired, None, applies);
     }

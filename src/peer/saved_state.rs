@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use evenkeel_cluster::catalog::{self, AppliedCatalog, CatalogBody, ManagedAlerts, NodeContainer, VersionStore};
+use evenkeel_cluster::catalog::{
+    self, AppliedCatalog, CatalogBody, FileEdit, ManagedAlerts, NodeContainer, VERSIONS_FOLDER, VersionStore,
+};
 use evenkeel_cluster::election::{CommittedValue, ElectionStore};
 use evenkeel_cluster::shared_entries::{SavedEntries, load_entries};
 use evenkeel_control::alert::OWN_ALERTS;
@@ -27,6 +29,8 @@ pub(super) struct SavedState {
     pub(super) folder: DataFolder,
     pub(super) store: Arc<ElectionStore>,
     pub(super) versions: VersionStore,
+    /// The changes in the settings file that the peer serves from its start, before they are committed.
+    pub(super) file_edit: Option<FileEdit>,
     /// The containers of nodes in the last committed catalog, also if the peer serves that of its settings file.
     pub(super) containers: Arc<BTreeMap<NodeId, NodeContainer>>,
     pub(super) cookie_keys: CookieKeysCell,
@@ -50,8 +54,17 @@ impl SavedState {
         let folder = open_folder(settings)?;
         let store = open_election_store(&folder);
 
+        let versions = if folder.is_none() {
+            VersionStore::default()
+        } else {
+            VersionStore::new(folder.create_subfolder(VERSIONS_FOLDER))
+        };
+
         let committed = load_committed_value(&store);
-        let applied = initial_catalog(settings, committed.as_ref());
+        let (applied, file_edit) = match catalog_with_file(settings, committed.as_ref(), &versions) {
+            Some((applied, file_edit)) => (applied, Some(file_edit)),
+            None => (initial_catalog(settings, committed.as_ref()), None),
+        };
         let containers = match applied.managed() {
             Some(managed) => managed.containers.clone(),
             // The peer serves its settings file, but must still know the containers of the committed catalog.
@@ -70,14 +83,10 @@ impl SavedState {
             .ok_or(PeerStartError::NoRandom)?;
         let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(key_ring));
 
-        let versions = if folder.is_none() {
-            VersionStore::default()
-        } else {
-            VersionStore::new(folder.create_subfolder("catalog"))
-        };
         let saved = Self {
             store: Arc::new(store),
             versions,
+            file_edit,
             containers,
             cookie_keys,
             own_cookie_key,
@@ -131,15 +140,30 @@ fn load_committed_value(store: &ElectionStore) -> Option<Result<CommittedValue, 
     Some(store.read(entry.hash).map(|value| CommittedValue { entry, value }))
 }
 
+/// Returns the committed catalog with the changes in the settings file, which a cluster of one that follows its file
+/// serves at once; `None`: this is no such peer, or the result is invalid. Blocks.
+fn catalog_with_file(
+    settings: &PeerSettings,
+    committed: Option<&Result<CommittedValue, String>>,
+    versions: &VersionStore,
+) -> Option<(AppliedCatalog, FileEdit)> {
+    if !settings.follow_file || settings.cluster.is_some() {
+        return None;
+    }
+
+    let body = CatalogBody::parse(&committed?.as_ref().ok()?.value.body).ok()?;
+    let file_edit = FileEdit::load(&settings.desired, versions, &body);
+    // The errors of an invalid result are logged when the leader rejects it.
+    let applied = catalog::load_with_file(body, &file_edit).ok()?;
+    Some((applied, file_edit))
+}
+
 /// Returns the catalog that a peer serves from its start: the last one that it knows to be committed, or else that of
-/// its settings file. A cluster of one that follows its settings file serves the file at once, with the committed
-/// changes by operators on top. Blocks.
+/// its settings file. Blocks.
 fn initial_catalog(settings: &PeerSettings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
     let from_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
-    let serves_file = settings.follow_file && settings.cluster.is_none();
     let read = match committed {
         None => return from_file,
-        Some(Ok(committed)) if serves_file => catalog::load_with_file(committed, &settings.desired),
         Some(Ok(committed)) => catalog::load_committed(committed),
         Some(Err(why)) => Err(why.clone()),
     };

@@ -228,7 +228,7 @@ fn a_reload_updates_the_catalog_without_dropping_connections() {
     }
     assert_eq!(failures(&load.stop(), 10), [""; 0]);
 
-    // A reload reverts changes that were made through the API, even if the file did not change.
+    // A reload keeps the changes that were made through the API.
     let api = Api {
         address: peer.api(),
         namespace: None,
@@ -236,10 +236,9 @@ fn a_reload_updates_the_catalog_without_dropping_connections() {
     let post = Request::write("POST", "/api/v1/pools", json!({"name": "api"}));
     assert_eq!(api.request(&post, WAIT_TIMEOUT).expect("a response").status, 201);
     assert_eq!(catalog(&peer)["file"]["differs"], true);
-    reload(&mut peer, CATALOG_UPDATED);
-    wait_until("the reload to restore the catalog of the file", || {
-        catalog(&peer)["file"]["differs"] == false
-    });
+    let reloaded = evenkeel(&["reload", "--api", &peer.api().to_string()], &[]);
+    assert!(reloaded.status.success(), "{reloaded:?}");
+    assert_eq!(peer.get("/api/v1/pools/api").status, 200);
 
     let revision = catalog(&peer)["revision"].clone();
     rewrite(

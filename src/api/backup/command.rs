@@ -234,9 +234,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     } = api.call(&diff_request).await?.read_verbatim()?;
     let put_catalog = catalog_with_text(&backup, current_catalog.level.is_some(), &mut warnings);
 
-    // A followed file would replace the text again, and must not keep users and certificates from being restored.
-    let has_other_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
-    let changes_text = has_other_text && !current_catalog.file.follow;
+    let changes_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
     let changes_catalog = changes_text || !difference.is_empty();
     let text_line = if changes_text {
         "~ the text of the catalog\n"
@@ -260,7 +258,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
         return request.print(&result, &preview);
     }
 
-    check_catalog_is_writable(request, changes_catalog, current_catalog.file.follow).await?;
+    check_catalog_is_writable(request, changes_catalog).await?;
 
     // A new cluster has nothing to lose, even if an interrupted restore has already written some of the entries.
     let loses_nothing = cluster_state.catalog.is_empty() && plan.only_adds();
@@ -340,18 +338,8 @@ fn print_preview(request: &RequestArgs, preview: &str) -> io::Result<()> {
     write!(io::stdout(), "{preview}")
 }
 
-/// Returns an error if the restore changes the catalog, but the peer follows its settings file or has no leader.
-async fn check_catalog_is_writable(
-    request: &RequestArgs,
-    changes_catalog: bool,
-    follows_file: bool,
-) -> Result<(), CliError> {
-    if changes_catalog && follows_file {
-        return Err(CliError::new(
-            "Nothing was changed: this peer follows its settings file, which would replace the restored catalog",
-            "Put your earlier settings file back, or set `catalog.follow_file = false`. Then restart the peer.",
-        ));
-    }
+/// Returns an error if the restore changes the catalog, but there is no leader.
+async fn check_catalog_is_writable(request: &RequestArgs, changes_catalog: bool) -> Result<(), CliError> {
     let election = request.api.call(&GetLeader {}).await?.read()?;
     if changes_catalog && election.leader.is_none() {
         return Err(CliError::new(

@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace};
 use evenkeel_cluster::catalog::{AppliedCatalog, Author, CatalogHistoryEntry, CatalogSource, hide_secrets};
 use evenkeel_core::model::PeerId;
 use evenkeel_core::sys;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::items::{CatalogItems, ItemPlace};
 use crate::api::operation::{ApiError, Call};
 use crate::config::catalog_text::{self, TextPlace};
 use crate::peer::Handles;
@@ -57,7 +57,7 @@ impl ChangeAuthor {
 
     /// Returns true if a change came from the settings file of the peer that this author uses.
     pub(super) fn is_at_file_of(&self, entry: &CatalogHistoryEntry) -> bool {
-        entry.by.as_str() == SETTINGS_FILE && entry.via == self.via
+        entry.by.as_str().starts_with(SETTINGS_FILE) && entry.via == self.via
     }
 
     /// Returns the name for messages: `ada (as root)`, `root at ams-1`.

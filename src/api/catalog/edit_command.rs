@@ -97,8 +97,7 @@ fn describe_text(stored: &TextResponse) -> String {
     let mut notes = String::new();
     if let Some(peer) = &stored.following_peer {
         let peer = printable_lines(peer);
-        notes +=
-            &format!("Peer {peer} has `catalog.follow_file`: its next reload undoes this edit. Edit its file too.\n");
+        notes += &format!("Peer {peer} has `catalog.follow_file`: this edit does not change its file.\n");
     }
     if !stored.is_stored && !stored.source.is_empty() {
         notes += "The cluster has no text of this catalog, so each site is shown as its pools and routes.\n";

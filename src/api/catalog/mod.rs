@@ -1,7 +1,7 @@
 //! The catalog as a whole: the desired state, the managed changes on top of it, its history, and rollbacks.
 //!
-//! `text/` has the text that people wrote, and its edits. `authors.rs` searches the history for the authors of the keys
-//! in `items.rs`, for conflicts of edits and for `undone_work.rs`.
+//! `text/` has the text that people wrote, and its edits. `authors.rs` searches the history for the authors of
+//! keys, for conflicts of edits and for `undone_work.rs`.
 
 #[cfg(feature = "cli")]
 pub(crate) mod apply_command;
@@ -14,7 +14,6 @@ mod draft;
 pub(crate) mod edit_command;
 #[cfg(feature = "cli")]
 mod editor;
-mod items;
 #[cfg(feature = "cli")]
 mod new_nodes;
 #[cfg(feature = "dashboard")]

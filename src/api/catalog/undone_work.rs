@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace, differing_paths, path_to};
 use evenkeel_cluster::catalog::{AppliedCatalog, CatalogHistoryEntry, JsonObject};
 use evenkeel_core::sys;
 use serde_json::Value;
 
 use super::authors::{AuthorSearch, ChangeAuthor, LastChange, history_of};
-use super::items::{CatalogItems, ItemPlace, differing_paths, path_to};
 use super::visible::visible_catalog;
 use crate::api::operation::{Call, join_values, rfc3339_from_ms};
 

@@ -24,7 +24,7 @@ pub(crate) enum EditingOffError {
     #[error("Editing is off. To switch it on, add `edit = true` to `dashboard` in the site of this dashboard.")]
     NotEnabled,
     #[error(
-        "Editing is off, because peer {0} follows its settings file, which would undo the changes. Change that file, \
+        "Editing is off, because peer {0} follows its settings file, which would lack the changes. Change that file, \
          or set `catalog.follow_file = false` there and restart the peer."
     )]
     FollowsFile(PeerId),

@@ -306,8 +306,8 @@ impl WriteHeaders {
 pub(crate) fn describe_followed_file(handles: &Handles) -> Option<String> {
     let following = handles.peer_following_file()?;
     Some(format!(
-        "Peer {following} has `catalog.follow_file` enabled: its next start or reload replaces the catalog with its \
-         settings file. To keep this change, make it in that file too."
+        "Peer {following} has `catalog.follow_file` enabled. This change is not written to its settings file, and \
+         stays until the same keys change in that file."
     ))
 }
 

@@ -1,30 +1,36 @@
-//! Keeps the catalog from a peer's settings file, and applies it to the cluster if the peer follows its file.
+//! Keeps the catalog from a peer's settings file, and applies its changes to the cluster if the peer follows its file.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_core::model::Revision;
+use evenkeel_core::model::{EntryHeader, Revision};
 use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::file_edit::{FileEdit, MERGED_FILE, WHOLE_FILE};
 use super::handle::CatalogHandle;
-use super::json::{Etag, JsonObject};
+use super::json::JsonObject;
+use super::replicated_value::CatalogBody;
 use super::site_checks::describe_changed_checks;
 use super::text::{CatalogText, TEXT_NOT_STORED, TextChange};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
+use crate::election::CommittedValue;
+use crate::state::State;
 use crate::supervise::{ChildSpec, next_change};
 
 /// Pause before a peer sends its settings file to the leader again.
 const FOLLOW_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Longest time that a user's write waits for a leader, and then for this peer's settings file to be applied.
 const FILE_WAIT: Duration = Duration::from_secs(2);
+/// Longest time for which a slow disk keeps users' writes waiting. It is shorter than [`FILE_WAIT`].
+const SAVE_WAIT: Duration = Duration::from_secs(1);
 
 /// The catalog from a peer's settings file. All clones share it.
 #[derive(Clone, Debug)]
 pub struct CatalogFile {
     catalog: CatalogHandle,
-    /// True if the file is applied at every start, and each time that it is read again.
+    /// True if the changes in the file are applied at every start, and each time that it is read again.
     pub is_followed: bool,
     state: watch::Sender<FileState>,
 }
@@ -32,6 +38,8 @@ pub struct CatalogFile {
 #[derive(Clone, Debug)]
 struct FileState {
     last_read: Arc<JsonObject>,
+    /// The file whose changes the cluster has; `None`: it is not known yet.
+    last_applied: Option<Arc<JsonObject>>,
     to_apply: Arc<FileVersion>,
     /// The result for `to_apply`; `None`: there is none yet.
     result: Option<FileResult>,
@@ -59,6 +67,7 @@ impl CatalogFile {
         };
         let state = FileState {
             last_read: Arc::clone(desired),
+            last_applied: None,
             to_apply: Arc::new(version),
             result: None,
         };
@@ -74,7 +83,12 @@ impl CatalogFile {
         Arc::clone(&self.state.borrow().last_read)
     }
 
-    /// Records that the file was read again. With `applies`, it replaces the catalog of the cluster.
+    /// Returns true if this is the file that was applied last, so that it would change nothing.
+    pub fn is_applied(&self, desired: &JsonObject) -> bool {
+        self.state.borrow().last_applied.as_deref() == Some(desired)
+    }
+
+    /// Records that the file was read again. With `applies`, its changes go to the catalog of the cluster.
     pub fn set_last_read(&self, desired: &Arc<JsonObject>, text: Option<&CatalogText>, applies: bool) {
         self.state.send_modify(|state| {
             state.last_read = Arc::clone(desired);
@@ -145,7 +159,7 @@ impl CatalogFile {
     }
 
     /// Sends a user's change of the catalog to the leader. If this peer follows its settings file, and has just started
-    /// or read the file again, the file is applied first. Applied after the change, the file would undo it, although it
+    /// or read the file again, the file is applied first. Applied after the change, the file could undo it, although it
     /// was already confirmed to the user.
     pub async fn write_after_file(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
         // The file may also be applied through another peer that knows the leader.
@@ -188,32 +202,95 @@ impl CatalogFile {
         }
     }
 
-    /// Sends a file to the leader until it is applied, rejected, or replaced by a newer one.
+    /// Sends the changes of a file to the leader until they are applied, rejected, or replaced by a newer file.
     async fn apply_with_retries(&self, to_apply: Arc<FileVersion>) {
-        let change = CatalogChange::Apply {
-            desired: (*to_apply.desired).clone(),
-        };
-        let mut write = self.catalog.new_write(change, Author::new("settings file"));
-        write.text = to_apply.text.clone().map_or(TextChange::Remove, TextChange::Set);
-        if let Some(revision) = to_apply.applied_in {
-            let desired = Arc::clone(&to_apply.desired);
-            let Ok(etag) = spawn_blocking(move || Etag::of(&desired)).await else {
-                return self.record_result(&to_apply, Ok(revision));
+        let cluster_state = &self.catalog.context().state;
+        loop {
+            let state = cluster_state.wait_for(|state| state.committed.is_some()).await;
+            let is_newest = Arc::ptr_eq(&self.state.borrow().to_apply, &to_apply);
+            let Some(committed) = state.committed.clone().filter(|_| is_newest) else {
+                return;
             };
-            write.if_match = Some(etag);
-        }
 
-        // An attempt is never canceled for a newer file. Otherwise the writes of both files could be in progress at
-        // once, and the older file could win.
-        while Arc::ptr_eq(&self.state.borrow().to_apply, &to_apply) {
-            match try_apply_file(&self.catalog, &write).await {
-                ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Ok(revision)),
+            let (file, version) = (self.clone(), Arc::clone(&to_apply));
+            let prepared = spawn_blocking(move || file.prepare_write(&version, &committed)).await;
+            let outcome = match prepared.unwrap_or_else(|error| Err(error.to_string())) {
+                Ok(write) => self.send_until_decided(write).await,
+                Err(reason) => ApplyOutcome::Rejected { reason },
+            };
+
+            match outcome {
+                ApplyOutcome::Committed { revision } => {
+                    self.record_as_applied(&to_apply.desired).await;
+                    return self.record_result(&to_apply, Ok(revision));
+                }
                 ApplyOutcome::Rejected { reason } => return self.record_result(&to_apply, Err(reason)),
                 ApplyOutcome::ChangedByUsers => {
-                    return self.record_result(&to_apply, Ok(to_apply.applied_in.unwrap_or_default()));
+                    let newer = cluster_state.wait_for(|now| entry_of(now) != entry_of(&state));
+                    let _ = timeout(FOLLOW_AGAIN_AFTER, newer).await;
                 }
-                ApplyOutcome::Retry => self.pause_before_retry().await,
+                ApplyOutcome::Retry | ApplyOutcome::Unknown => self.pause_before_retry().await,
             }
+        }
+    }
+
+    /// Creates the write that adds the changes of a file to the `committed` catalog. Blocks.
+    fn prepare_write(&self, file: &FileVersion, committed: &CommittedValue) -> Result<CatalogWrite, String> {
+        let current = CatalogBody::parse(&committed.value.body).map_err(|error| error.to_string())?;
+        let last_applied = self.state.borrow().last_applied.clone();
+        let edit = match last_applied {
+            Some(previous) => FileEdit {
+                previous,
+                desired: Arc::clone(&file.desired),
+            },
+            None => FileEdit::load(&file.desired, &self.catalog.versions(), &current),
+        };
+
+        let desired = edit.apply_to(&current.desired);
+        let (author, text) = if desired == *file.desired {
+            (
+                WHOLE_FILE,
+                file.text.clone().map_or(TextChange::Remove, TextChange::Set),
+            )
+        } else {
+            // The text of the file lacks what users have added.
+            (MERGED_FILE, TextChange::Keep)
+        };
+        Ok(CatalogWrite {
+            text,
+            if_match: Some(current.etag()),
+            ..self
+                .catalog
+                .new_write(CatalogChange::Apply { desired }, Author::new(author))
+        })
+    }
+
+    /// Sends a write. One that may have been committed is repeated until that is known, even if a newer file waits,
+    /// because that file is compared with the one that the cluster has.
+    async fn send_until_decided(&self, write: CatalogWrite) -> ApplyOutcome {
+        let mut may_be_committed = false;
+        loop {
+            match try_apply_file(&self.catalog, &write).await {
+                ApplyOutcome::Unknown => may_be_committed = true,
+                ApplyOutcome::Retry if may_be_committed => {}
+                outcome => return outcome,
+            }
+            self.pause_before_retry().await;
+        }
+    }
+
+    /// Makes a file the one with which later ones are compared, also after a restart.
+    async fn record_as_applied(&self, desired: &Arc<JsonObject>) {
+        self.state
+            .send_modify(|state| state.last_applied = Some(Arc::clone(desired)));
+
+        let (versions, desired) = (self.catalog.versions(), Arc::clone(desired));
+        let saving = timeout(SAVE_WAIT, spawn_blocking(move || versions.save_followed(&desired)));
+        if let Ok(Ok(Err(error))) = saving.await {
+            tracing::warn!(
+                error,
+                "Cannot save the applied settings file; the next start applies its last changes again"
+            );
         }
     }
 
@@ -237,14 +314,20 @@ impl CatalogFile {
     }
 }
 
+fn entry_of(state: &State) -> Option<&EntryHeader> {
+    state.committed.as_ref().map(|committed| &committed.entry)
+}
+
 /// The outcome of one attempt to apply a settings file.
 enum ApplyOutcome {
     /// The catalog contains the file in this revision.
     Committed { revision: u64 },
     /// The leader has rejected the file permanently.
     Rejected { reason: String },
-    /// Only the text is new, and the catalog of the cluster no longer equals the file.
+    /// The catalog is no longer the one to which the changes of the file were added.
     ChangedByUsers,
+    /// The write may still take effect.
+    Unknown,
     /// The file must be sent again.
     Retry,
 }
@@ -279,6 +362,7 @@ async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> ApplyOu
             revision: written.revision,
         },
         Err(CatalogWriteError::Changed { .. }) => ApplyOutcome::ChangedByUsers,
+        Err(CatalogWriteError::OutcomeUnknown { .. }) => ApplyOutcome::Unknown,
         Err(refused) if refused.is_retryable() => {
             tracing::debug!(%refused, "Cannot update the catalog from the settings file of this peer yet; trying \
                 again");

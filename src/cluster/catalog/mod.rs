@@ -38,9 +38,12 @@ mod elector_candidates;
 mod elector_faults;
 mod elector_planner;
 mod file;
+mod file_edit;
 mod handle;
+pub mod items;
 mod json;
 mod managed;
+pub mod merge;
 mod outdated_peers;
 mod part;
 mod private_regions;
@@ -64,6 +67,7 @@ pub use elector_faults::{
     advise_more_electors, describe_leader_elsewhere, electors_without_votes, reason_to_keep_elector,
 };
 pub use file::CatalogFile;
+pub use file_edit::{FileEdit, read_followed_file};
 pub use handle::CatalogHandle;
 pub use json::{Etag, EtagError, JsonError, JsonObject, encode_canonical, parse_object};
 pub use managed::{
@@ -79,7 +83,7 @@ pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, Wr
 pub use resource::{PutMode, ResourceError, ResourceKind, ResourceName, find_etag, find_resource, list_resources};
 pub use secret::{KINDS_WITH_SECRETS, hide_resource_secrets, hide_secrets};
 pub use text::{CatalogText, EditCondition, TEXT_BYTES_MAX, TEXT_NOT_STORED, TextChange, TextHash, TextTooLargeError};
-pub use versions::VersionStore;
+pub use versions::{VERSIONS_FOLDER, VersionStore};
 pub use write::{
     Author, CatalogChange, CatalogWrite, CatalogWriteError, ChangeElectorsError, InvalidSetting, KeyedWrite,
     WriteOutcome, WriteReceipt,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use evenkeel_core::model::EntryHeader;
 
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
-use super::json::{Etag, JsonObject};
+use super::file_edit::FileEdit;
+use super::json::Etag;
 use super::replicated_value::CatalogBody;
 use super::write::CatalogWriteError;
 use crate::election::{ClusterValue, CommittedValue};
@@ -31,18 +32,18 @@ pub(super) struct CatalogContent {
 pub(super) struct LoadedCatalog {
     pub(super) content: CatalogContent,
     pub(super) applied: AppliedCatalog,
-    /// True if the desired state is the same as in the settings file passed to [`read`].
+    /// True if the desired state has the changes of the settings file passed to [`read_committed`].
     pub(super) is_of_file: bool,
 }
 
-/// Parses a committed catalog, and compares it with `file`, the desired state in the settings file. Blocks the thread.
+/// Parses a committed catalog, and compares it with `file`, the changes in the settings file. Blocks the thread.
 ///
 /// Fails only if the value cannot be parsed. Invalid settings result in an empty catalog, with the errors in
 /// [`AppliedCatalog::behind`].
 pub(super) fn read_committed(
     slot: &EntryHeader,
     value: &ClusterValue,
-    file: Option<&JsonObject>,
+    file: Option<&FileEdit>,
 ) -> Result<LoadedCatalog, String> {
     let body = Arc::new(CatalogBody::parse(&value.body).map_err(|error| error.to_string())?);
     let etag = body.etag();
@@ -73,7 +74,7 @@ pub(super) fn read_committed(
         }
     };
 
-    let is_of_file = file.is_some_and(|file| Etag::of(file) == etag);
+    let is_of_file = file.is_some_and(|file| Etag::of(&file.apply_to(&body.desired)) == etag);
     Ok(LoadedCatalog {
         content: CatalogContent { body, etag },
         applied,
@@ -89,18 +90,17 @@ impl CommittedCatalog {
     }
 }
 
-/// Returns the catalog for a peer that starts with its settings file: the desired state of the file, with the
-/// committed changes by operators and the cluster on top. Blocks.
-pub fn load_with_file(committed: &CommittedValue, desired: &Arc<JsonObject>) -> Result<AppliedCatalog, String> {
-    let body = CatalogBody::parse(&committed.value.body).map_err(|error| error.to_string())?;
+/// Returns the catalog for a peer that starts with its settings file: the committed one, with the changes in the file.
+/// Blocks.
+pub fn load_with_file(committed: CatalogBody, file: &FileEdit) -> Result<AppliedCatalog, String> {
     let body = CatalogBody {
-        desired: (**desired).clone(),
-        ..body
+        desired: file.apply_to(&committed.desired),
+        ..committed
     };
     let resolved = body.resolve().map_err(|faults| faults.to_string())?;
 
     let source = CatalogSource::File {
-        desired: Arc::clone(desired),
+        desired: Arc::new(body.desired),
     };
     Ok(AppliedCatalog {
         source,

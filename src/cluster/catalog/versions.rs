@@ -16,6 +16,10 @@ use super::text::{CatalogText, TextHash};
 use crate::link::PeerCall;
 use crate::wire::{Query, QueryResponse};
 
+/// The name of the folder of a [`VersionStore`] inside the data folder.
+pub const VERSIONS_FOLDER: &str = "catalog";
+/// The file with the catalog of the settings file that this peer has applied last.
+const FOLLOWED: &str = "followed";
 const DESIRED: &str = "desired-";
 const TEXT: &str = "text-";
 
@@ -179,6 +183,25 @@ impl VersionStore {
 
         *sys::lock(&self.without_secrets) = found.clone();
         found
+    }
+
+    /// Returns the catalog of the settings file that this peer has applied last. Blocks.
+    pub(super) fn read_followed(&self) -> Option<JsonObject> {
+        json::parse_object(&self.followed_file()?.read().ok()??).ok()
+    }
+
+    /// Saves the catalog of a settings file that the cluster has committed. Blocks.
+    pub(super) fn save_followed(&self, desired: &JsonObject) -> Result<(), String> {
+        match self.followed_file() {
+            Some(file) if self.read_followed().as_ref() != Some(desired) => file
+                .replace(&json::encode_canonical(desired))
+                .map_err(|error| error.to_string()),
+            _ => Ok(()),
+        }
+    }
+
+    fn followed_file(&self) -> Option<DurableFile> {
+        Some(DurableFile::new(self.folder.as_ref()?, FOLLOWED, VALUE_BODY_BYTES_MAX))
     }
 
     fn read_from_disk(&self, etag: Etag) -> Option<JsonObject> {

@@ -494,8 +494,7 @@ impl SettingsReloader {
     ) -> CatalogReload {
         let desired = &new_settings.peer.desired;
         let is_edited = self.settings.peer.desired != *desired;
-        // A change of another file, such as a renewed certificate, must not apply the catalog again: that would undo
-        // the changes that users have made to the catalog since.
+        // A requested reload sends the same catalog again, because the leader may have rejected it.
         if self.settings.peer.follow_file && (is_edited || cause == ReloadCause::Request) {
             return self.apply_catalog(new_settings, pending_file, running);
         }
@@ -545,10 +544,11 @@ impl SettingsReloader {
             return CatalogReload::LeftAlone;
         }
 
-        // Compare with the cluster and not with the previous file, because users may have changed the catalog since.
-        let applied = running.peer().handles().catalog.applied();
+        let handles = running.peer().handles();
+        let applied = handles.catalog.applied();
         let cluster_catalog = pending_file.unwrap_or(applied.desired());
-        let is_same = encode_canonical(cluster_catalog) == encode_canonical(desired);
+        let is_applied = pending_file.is_none() && handles.catalog_file.is_applied(desired);
+        let is_same = is_applied || encode_canonical(cluster_catalog) == encode_canonical(desired);
 
         let applies_catalog = true;
         let text = new_settings.peer.text.as_ref();
@@ -570,7 +570,7 @@ impl SettingsReloader {
 /// Result for the catalog in a settings file that was read again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum CatalogReload {
-    /// The catalog in the file matches that of the cluster.
+    /// The catalog in the file changes nothing in that of the cluster.
     Same,
     /// The catalog in the file was sent to the cluster.
     Applied,

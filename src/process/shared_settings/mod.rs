@@ -49,7 +49,7 @@ impl SharedLayer {
         let SavedSelection { items, busy_ports } = file.content().clone();
         let starts_with_file = peer.follow_file && peer.cluster.is_none();
         let wanted = if starts_with_file {
-            peer.catalog.shared().to_vec()
+            transition::wanted_at_start(&items, peer)
         } else {
             items.clone()
         };

@@ -1,8 +1,10 @@
 //! The shared items that serve both the current catalog and the next one, so that no request fails in between.
 
+use evenkeel_cluster::catalog::read_followed_file;
 use evenkeel_core::model::{Catalog, SharedItem, SharedKind};
 
 use super::SharedLayer;
+use crate::config::read_shared_items;
 use crate::peer::PeerSettings;
 
 impl SharedLayer {
@@ -41,6 +43,23 @@ impl SharedLayer {
         }
         wanted
     }
+}
+
+/// Returns the `saved` items with the changes in a followed file since it was applied last. Blocks.
+pub(super) fn wanted_at_start(saved: &[SharedItem], peer: &PeerSettings) -> Vec<SharedItem> {
+    let in_file = peer.catalog.shared();
+    let previous = read_followed_file(&peer.data_dir)
+        .and_then(|previous| read_shared_items(previous.get("shared")?.as_object()?))
+        .unwrap_or_default();
+
+    let changed = Vec::from_iter(in_file.iter().filter(|item| !previous.contains(item)).cloned());
+    let is_in = |items: &[SharedItem], item: &SharedItem| items.iter().any(|other| other.is_same_item(item));
+    let is_removed = |item: &SharedItem| is_in(&previous, item) && !is_in(in_file, item);
+
+    let mut wanted = saved.to_vec();
+    wanted.retain(|item| !is_removed(item) && !is_in(&changed, item));
+    wanted.extend(changed);
+    wanted
 }
 
 fn is_port_removed(item: &SharedItem, next: &Catalog) -> bool {

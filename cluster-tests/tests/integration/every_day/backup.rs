@@ -87,12 +87,10 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
             .contains("The catalog is empty")
     );
     assert!(new.sudo("backup -").err.contains("The catalog is empty"));
-    assert!(
-        Machine::start(PORTS)
-            .sudo(&format!("restore {file}"))
-            .err
-            .contains("follows its settings file")
-    );
+    let following = Machine::start(PORTS);
+    following.0.wait_for_first_commit();
+    assert!(following.sudo(&format!("restore {file}")).status.success());
+    assert_eq!(following.status(ADA), 200);
 
     let text = fs::read_to_string(&file).unwrap();
     for damaged in [&text[..text.len() - 9], &text.replace("wiki.test", "wika.test"), ""] {

@@ -1,12 +1,11 @@
 //! The text that people wrote for the catalog.
 //!
-//! `show.rs` returns it, and `edit.rs` changes it. `plan.rs` decides what an edit results in, `merge.rs` keeps the
+//! `show.rs` returns it, and `edit.rs` changes it. `plan.rs` decides what an edit results in, with the
 //! changes that were made through the API, and `conflict.rs` names the authors of conflicts. `store.rs` prepares the
 //! text of a write.
 
 mod conflict;
 mod edit;
-mod merge;
 mod plan;
 #[cfg(test)]
 mod renaming_tests;

@@ -1,13 +1,13 @@
 //! Decides which text and which catalog result from an edit. Pure.
 
+use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace};
+use evenkeel_cluster::catalog::merge::CatalogMerge;
 use evenkeel_cluster::catalog::{
     CatalogDiff, Etag, JsonObject, ManagedState, compare_documents, hide_secrets, site_checks,
 };
 use evenkeel_core::settings::{CatalogLevel, DocumentError, DocumentFault, ValueOrigin};
 use serde_json::{Value, json};
 
-use super::merge::CatalogMerge;
-use crate::api::catalog::items::{CatalogItems, ItemPlace};
 use crate::config::catalog_text::{self, TextConflict, TextPlace};
 use crate::config::{LongFormCheck, SitePlaces, limit_counts};
 

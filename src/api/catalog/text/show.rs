@@ -31,7 +31,7 @@ pub(crate) struct TextResponse {
     pub(crate) is_stored: bool,
     /// Always true.
     pub(crate) can_store: bool,
-    /// A peer that replaces the catalog with its settings file at each start and reload.
+    /// A peer that applies the changes in its settings file at each start and reload.
     pub(crate) following_peer: Option<String>,
     /// The changes that applying `source` would make in this revision, because the API has changed the catalog.
     pub(crate) difference: CatalogDiff,

@@ -20,7 +20,7 @@ use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
 use super::private_regions::check_private_region;
 use super::replicated_value::CatalogHistoryEntry;
 use super::text::{CatalogText, TEXT_NOT_STORED, TextChange, TextHash, no_room_warning};
-use super::versions::SavedVersionRequest;
+use super::versions::{SavedVersionRequest, VersionStore};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
@@ -78,6 +78,11 @@ impl CatalogHandle {
     /// Returns the text in the settings file with which this peer has started.
     pub(super) fn text_at_start(&self) -> Option<CatalogText> {
         self.setup.text.clone()
+    }
+
+    /// Returns the store of earlier desired states.
+    pub(super) fn versions(&self) -> VersionStore {
+        self.setup.versions.clone()
     }
 
     /// Creates a write with a new idempotency id, which is sent through this peer.

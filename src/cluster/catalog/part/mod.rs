@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
 use self::upcoming::wait_until_prepared;
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
+use super::file_edit::FileEdit;
 use super::json::JsonObject;
 use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
@@ -57,9 +58,9 @@ pub struct CatalogSetup {
     pub text: Option<CatalogText>,
     /// True if the settings do not say which peers are the electors of a new cluster.
     pub default_electors: bool,
-    /// True if the settings file is about to replace the committed catalog, and no other peer has a vote. Until then,
-    /// the catalog that was committed before the start is not applied.
-    pub file_first: bool,
+    /// The changes in the settings file that are about to be committed, if no other peer has a vote. Until then, the
+    /// catalog that was committed before the start is not applied.
+    pub file_first: Option<FileEdit>,
     /// Queue for requests to the elector of this peer.
     pub elector: mpsc::Sender<ElectionRequest>,
     /// Values that the elector has stored on disk.
@@ -78,7 +79,7 @@ impl CatalogSetup {
             desired: Arc::default(),
             text: None,
             default_electors: true,
-            file_first: false,
+            file_first: None,
             elector,
             store,
             versions,
@@ -238,12 +239,12 @@ impl CatalogPart {
 
         let CommittedValue { entry: slot, value } = committed.clone();
         self.reading = Some(slot.clone());
-        let file = self.setup.file_first.then(|| Arc::clone(&self.setup.desired));
+        let file = self.setup.file_first.clone();
 
         let read_catalog = {
             let slot = slot.clone();
             let value = Arc::clone(&value);
-            move || read_committed(&slot, &value, file.as_deref())
+            move || read_committed(&slot, &value, file.as_ref())
         };
         let context = self.context.clone();
         step.spawn(async move {
@@ -435,14 +436,14 @@ impl CatalogPart {
     }
 
     /// Makes a committed catalog the one that this peer serves, unless it has errors or the settings file is about to
-    /// replace it. `equals_file` is true if `committed` has the same content as the settings file.
+    /// replace it. `equals_file` is true if `committed` has the changes of the settings file.
     fn switch_to_catalog(&mut self, committed: AppliedCatalog, revision: Revision, equals_file: bool) {
         let served = Arc::clone(&self.context.state.load().applied);
         // Log the number that users see in the history. Unlike `revision`, it does not count the leader's own changes.
         let change_number = committed.change_number_at(revision);
 
         // The file has priority only over the first catalog that is read.
-        let file_has_priority = std::mem::take(&mut self.setup.file_first);
+        let file_has_priority = self.setup.file_first.take().is_some();
         let serves_file = matches!(served.source, CatalogSource::File { .. });
         if file_has_priority && serves_file && !equals_file {
             tracing::debug!(

@@ -38,7 +38,7 @@ impl Peer {
             desired: Arc::new(super::super::json::parse_object(br#"{"pool":[{"name":"web"}]}"#).unwrap()),
             text: None,
             default_electors: true,
-            file_first: false,
+            file_first: None,
             elector: elector.clone(),
             store,
             versions: VersionStore::new(folder.path().to_path_buf()),

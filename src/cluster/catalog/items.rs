@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
 use evenkeel_core::model::{Route, SharedKind};
 use serde_json::Value;
+
+use super::json::JsonObject;
+use super::resource::ResourceKind;
 
 /// The key under which a node has the name of its pool. No setting has a space in its name.
 const POOL_KEY: &str = "in pool";
@@ -13,11 +15,11 @@ const POOL_KEY: &str = "in pool";
 /// The items of a catalog in its order, by labels such as `node "web-1"`, `shared.listener "db"` and `acme`. Nodes are
 /// items of their own, because they keep their identity in another pool.
 #[derive(Default, PartialEq)]
-pub(super) struct CatalogItems(pub(super) JsonObject);
+pub struct CatalogItems(pub JsonObject);
 
 /// Something in a catalog that a change can set.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum ItemPlace {
+pub enum ItemPlace {
     /// The label of an item, followed by the keys that lead to a value in it.
     Key(Vec<String>),
     /// The order of the routes with these labels.
@@ -35,7 +37,8 @@ impl fmt::Display for ItemPlace {
 }
 
 impl CatalogItems {
-    pub(super) fn new(desired: JsonObject) -> Self {
+    /// Splits a catalog into its items.
+    pub fn new(desired: JsonObject) -> Self {
         let mut items = Self::default();
         let mut counts = HashMap::new();
         for (section, value) in desired {
@@ -92,7 +95,7 @@ impl CatalogItems {
     }
 
     /// Converts the items back to a catalog, whose lists have the order of `labels`.
-    pub(super) fn into_desired(mut self, labels: &[&str]) -> JsonObject {
+    pub fn into_desired(mut self, labels: &[&str]) -> JsonObject {
         for label in labels {
             if let Some(pool) = self.pool_of(label)
                 && let Some(Value::Object(mut node)) = self.0.swap_remove(*label)
@@ -126,18 +129,19 @@ impl CatalogItems {
         desired
     }
 
-    pub(super) fn contains(&self, label: &str) -> bool {
+    /// Returns true if there is an item with this label.
+    pub fn contains(&self, label: &str) -> bool {
         self.0.contains_key(label)
     }
 
     /// Returns the value at a path as in [`ItemPlace::Key`].
-    pub(super) fn get(&self, path: &[String]) -> Option<&Value> {
+    pub fn get(&self, path: &[String]) -> Option<&Value> {
         let (label, keys) = path.split_first()?;
         keys.iter().try_fold(self.0.get(label)?, |value, key| value.get(key))
     }
 
     /// Returns the value at a place. That of an order is the list of the two names.
-    pub(super) fn value_at(&self, place: &ItemPlace) -> Option<Value> {
+    pub fn value_at(&self, place: &ItemPlace) -> Option<Value> {
         match place {
             ItemPlace::Key(path) => self.get(path).cloned(),
             ItemPlace::Order(first, second) => {
@@ -148,7 +152,7 @@ impl CatalogItems {
     }
 
     /// Returns the label of the pool of a node, and `None` for other items.
-    pub(super) fn pool_of(&self, label: &str) -> Option<String> {
+    pub fn pool_of(&self, label: &str) -> Option<String> {
         if !label.starts_with("node ") {
             return None;
         }
@@ -156,13 +160,13 @@ impl CatalogItems {
     }
 
     /// Returns the first host of the site that an item was made for.
-    pub(super) fn site_of(&self, label: &str) -> Option<&str> {
+    pub fn site_of(&self, label: &str) -> Option<&str> {
         let pool = self.pool_of(label);
         self.0.get(pool.as_deref().unwrap_or(label))?.get("site")?.as_str()
     }
 
     /// Returns the priority of a route, and `None` for other items.
-    pub(super) fn priority_of(&self, label: &str) -> Option<u64> {
+    pub fn priority_of(&self, label: &str) -> Option<u64> {
         if !label.starts_with("route ") {
             return None;
         }
@@ -171,12 +175,12 @@ impl CatalogItems {
     }
 
     /// Returns the position of each label.
-    pub(super) fn positions(&self) -> HashMap<&str, usize> {
+    pub fn positions(&self) -> HashMap<&str, usize> {
         self.0.keys().map(String::as_str).zip(0..).collect()
     }
 
     /// Finds two routes with the same priority that `other` has in the opposite order.
-    pub(super) fn find_swapped_routes(&self, other: &Self) -> Option<ItemPlace> {
+    pub fn find_swapped_routes(&self, other: &Self) -> Option<ItemPlace> {
         let positions = other.positions();
         let mut last_by_priority = BTreeMap::new();
 
@@ -228,14 +232,14 @@ pub(super) fn keys_of_both<'t>(one: &'t JsonObject, other: &'t JsonObject) -> im
 }
 
 /// Returns the path of a key in the table at `path`.
-pub(super) fn path_to(path: &[String], key: &str) -> Vec<String> {
+pub fn path_to(path: &[String], key: &str) -> Vec<String> {
     let mut longer = path.to_vec();
     longer.push(key.to_owned());
     longer
 }
 
 /// Returns the paths of the values that differ between two tables at `path`.
-pub(super) fn differing_paths(path: &[String], one: &JsonObject, other: &JsonObject) -> Vec<Vec<String>> {
+pub fn differing_paths(path: &[String], one: &JsonObject, other: &JsonObject) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     for key in keys_of_both(one, other) {
         match (one.get(key), other.get(key)) {

@@ -2,26 +2,28 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_core::model::StableSort;
 use serde_json::Value;
 
-use crate::api::catalog::items::{CatalogItems, ItemPlace, differing_paths, keys_of_both, path_to};
+use super::items::{CatalogItems, ItemPlace, differing_paths, keys_of_both, path_to};
+use super::json::JsonObject;
 
 /// A three-way merge of catalogs. In a conflict, the edit wins.
-pub(super) struct CatalogMerge {
+pub struct CatalogMerge {
     base: CatalogItems,
     edited: CatalogItems,
-    pub(super) current: CatalogItems,
+    /// The catalog in use.
+    pub current: CatalogItems,
     merged: CatalogItems,
-    pub(super) conflicts: Vec<ItemPlace>,
+    /// The places at which the edit overrules a change of others.
+    pub conflicts: Vec<ItemPlace>,
     /// The new label of each item that others have deleted, and that the edit brings back under another name.
     new_labels: HashMap<String, String>,
 }
 
 impl CatalogMerge {
     /// Merges the keys of `edited` and `current`, which both descend from `base`.
-    pub(super) fn new(base: JsonObject, edited: &JsonObject, current: &JsonObject) -> Self {
+    pub fn new(base: JsonObject, edited: &JsonObject, current: &JsonObject) -> Self {
         let base = CatalogItems::new(base);
         let edited = CatalogItems::new(edited.clone());
         let current = CatalogItems::new(current.clone());
@@ -40,7 +42,7 @@ impl CatalogMerge {
 
     /// Reports and removes the values that the user has deleted from an outdated text, and that are still there. The
     /// stored text may have them in another form, or not at all if they come from the API.
-    pub(super) fn repeat_removals(&mut self, seen: &CatalogItems, wanted: &CatalogItems) {
+    pub fn repeat_removals(&mut self, seen: &CatalogItems, wanted: &CatalogItems) {
         for path in differing_paths(&[], &seen.0, &wanted.0) {
             if wanted.get(&path).is_none() && self.merged.get(&path) == seen.get(&path) {
                 remove_at(&mut self.merged.0, &path);
@@ -51,7 +53,7 @@ impl CatalogMerge {
 
     /// Finds the conflicts between different items, and returns the merged catalog. The arguments are those of
     /// [`Self::new`].
-    pub(super) fn finish(&mut self, edited: &JsonObject, current: &JsonObject) -> JsonObject {
+    pub fn finish(&mut self, edited: &JsonObject, current: &JsonObject) -> JsonObject {
         self.empty_removed_pools();
         self.restore_needed_pools();
         self.report_returning_items();
@@ -83,7 +85,7 @@ impl CatalogMerge {
     }
 
     /// Returns the first key at or below a place that others have changed. Its author is the other party.
-    pub(super) fn find_cause(&self, place: &ItemPlace) -> ItemPlace {
+    pub fn find_cause(&self, place: &ItemPlace) -> ItemPlace {
         if let ItemPlace::Key(path) = place
             && let Some(Value::Object(base)) = self.base.get(path)
             && let Some(Value::Object(current)) = self.current.get(path)
@@ -95,7 +97,7 @@ impl CatalogMerge {
     }
 
     /// Returns the label under which the deleted item at a place comes back.
-    pub(super) fn new_label(&self, place: &ItemPlace) -> Option<&String> {
+    pub fn new_label(&self, place: &ItemPlace) -> Option<&String> {
         match place {
             ItemPlace::Key(path) => self.new_labels.get(path.first()?),
             ItemPlace::Order(..) => None,

@@ -1,0 +1,84 @@
+//! The changes in a followed settings file since it was applied last. Only these reach the catalog, so a start or a
+//! reload undoes nothing that `apply` or the API has confirmed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::json::JsonObject;
+use super::merge::CatalogMerge;
+use super::replicated_value::CatalogBody;
+use super::versions::{VERSIONS_FOLDER, VersionStore};
+
+/// The author of revisions that equal a settings file.
+pub(super) const WHOLE_FILE: &str = "settings file";
+/// The author of revisions that also have changes of users.
+pub(super) const MERGED_FILE: &str = "settings file (merged)";
+
+/// Two versions of the catalog in a settings file.
+#[derive(Clone, Debug)]
+pub struct FileEdit {
+    /// The version that was applied last.
+    pub previous: Arc<JsonObject>,
+    /// The version that the file has now.
+    pub desired: Arc<JsonObject>,
+}
+
+impl FileEdit {
+    /// Compares `desired` with the file that `versions` has saved. Without one, the history of `current` tells which
+    /// file was applied last. If it does not, all of `desired` counts as new, so nothing is removed. Blocks.
+    pub fn load(desired: &Arc<JsonObject>, versions: &VersionStore, current: &CatalogBody) -> Self {
+        let from_history = || {
+            let entry = current.history.iter().rfind(|entry| entry.by.as_str() == WHOLE_FILE)?;
+            if entry.etag == current.etag() {
+                return Some(current.desired.clone());
+            }
+            versions.get(entry.etag)
+        };
+
+        Self {
+            previous: Arc::new(versions.read_followed().or_else(from_history).unwrap_or_default()),
+            desired: Arc::clone(desired),
+        }
+    }
+
+    /// Returns `current` with the changes of the file. Where users have changed the same key, the file wins. Blocks.
+    pub fn apply_to(&self, current: &JsonObject) -> JsonObject {
+        if *self.previous == *current {
+            return (*self.desired).clone();
+        }
+        if self.previous == self.desired {
+            return current.clone();
+        }
+        CatalogMerge::new((*self.previous).clone(), &self.desired, current).finish(&self.desired, current)
+    }
+}
+
+/// Returns the catalog of the settings file that the peer with this data folder has applied last. Blocks.
+pub fn read_followed_file(data_folder: &Path) -> Option<JsonObject> {
+    VersionStore::new(data_folder.join(VERSIONS_FOLDER)).read_followed()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pools(names: &[&str]) -> JsonObject {
+        let pools = Vec::from_iter(names.iter().map(|name| json!({ "name": name })));
+        JsonObject::from_iter([("pool".to_owned(), json!(pools))])
+    }
+
+    #[test]
+    fn without_a_saved_file_the_history_tells_what_the_file_has_removed() {
+        let versions = VersionStore::default();
+        let file = Arc::new(pools(&["new"]));
+        let mut current = CatalogBody::first(pools(&["old"]), &"ams".parse().unwrap(), 0);
+        let edit = FileEdit::load(&file, &versions, &current);
+        assert_eq!(edit.apply_to(&current.desired), pools(&["new"]));
+
+        current.history.clear();
+        let edit = FileEdit::load(&file, &versions, &current);
+        assert_eq!(edit.apply_to(&current.desired), pools(&["new", "old"]));
+    }
+}
