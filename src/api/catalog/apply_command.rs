@@ -69,8 +69,8 @@ Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], 
 else changes the catalog before you confirm, nothing is applied.
 The cluster stores these sections with their comments, for `evenkeel edit`. If only comments or layout differ, they \
 are stored without a question.
-With shared settings, it first shows whether each peer could use them. Afterwards, the peers try busy ports again, \
-also if nothing has changed.")]
+With shared settings, it first shows whether each peer could use them, and fails if none could. Afterwards, the \
+peers try busy ports again, also if nothing has changed.")]
 pub(crate) struct ApplyArgs {
     /// Settings file, or a file with only the catalog sections; - reads the standard input
     #[arg(value_name = "FILE")]
@@ -78,6 +78,9 @@ pub(crate) struct ApplyArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// Apply shared settings even if no peer can use them yet
+    #[arg(long)]
+    force: bool,
     /// Show the difference and change nothing
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -118,6 +121,14 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let survey = PeerSurvey::check(&request.api, &file.desired).await;
     preview += &survey.add_to(&mut result, "peers");
     preview += &format_warnings(&compared.undoes);
+
+    if !args.force
+        && !difference.is_empty()
+        && let Err(error) = survey.require_usable(&file.desired, &file.replaced)
+    {
+        request.print(&result, &preview)?;
+        return Err(error);
+    }
 
     if args.dry_run {
         if difference.is_empty() {
@@ -247,7 +258,9 @@ struct PreparedFile {
     /// The catalog's sections as they are written; `None` if they are not to be stored.
     text: Option<String>,
     sites: SitePlaces,
-    /// The ETag of the catalog that it would replace.
+    /// The catalog that it would replace.
+    replaced: JsonObject,
+    /// The ETag of that catalog.
     etag: Option<Etag>,
     warnings: Vec<String>,
 }
@@ -314,6 +327,7 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
         desired,
         text,
         sites,
+        replaced: stored.desired,
         etag: stored.etag,
         warnings,
     })

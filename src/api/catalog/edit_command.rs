@@ -49,6 +49,9 @@ pub(crate) struct EditArgs {
     /// If somebody else has changed the same key, replace their value with yours
     #[arg(long)]
     overwrite: bool,
+    /// Apply shared settings even if no peer can use them yet
+    #[arg(long)]
+    force: bool,
     /// Show the difference, keep the draft and change nothing
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -245,6 +248,13 @@ async fn apply_edit(
     shown += &format_warnings(&preview.warnings);
     shown += &survey.add_to(&mut result, "peers");
 
+    if !args.force && !preview.difference.is_empty() {
+        let current = api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
+        if let Err(error) = survey.require_usable(&preview.desired, &current) {
+            print_result(args, draft, result, &shown)?;
+            return Err(error);
+        }
+    }
     if args.dry_run {
         return print_result(args, draft, result, &(shown + &conflicts_text(preview)));
     }

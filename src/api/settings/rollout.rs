@@ -1,4 +1,4 @@
-//! Asks the peers about shared settings before and after a command changes the catalog. No answer stops the command.
+//! Asks the peers about shared settings before and after a command changes the catalog. A silent peer never stops it.
 
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_core::model::SharedKind;
@@ -40,6 +40,38 @@ impl PeerSurvey {
             survey.warnings = describe_untaken_items(shared, &survey.reports);
         }
         survey
+    }
+
+    /// Fails if no peer could use a shared item that `desired` adds to the catalog `current`, or changes in it.
+    pub(crate) fn require_usable(&self, desired: &JsonObject, current: &JsonObject) -> Result<(), CliError> {
+        let Some(shared) = shared_part(desired).filter(|_| self.json.is_some()) else {
+            return Ok(());
+        };
+
+        let mut unusable = Vec::new();
+        for kind in SharedKind::ALL {
+            // An item that is stored already must not block other changes.
+            let stored = shared_part(current)
+                .map(|stored| items_of(stored, kind))
+                .unwrap_or_default();
+            for item in items_of(shared, kind).iter().filter(|item| !stored.contains(item)) {
+                let name = name_of(item, kind);
+                if let Some(reason) = explain_unusable(&self.reports, kind, &name) {
+                    unusable.push(format!("{} \"{name}\" ({reason})", kind.section()));
+                }
+            }
+        }
+
+        if unusable.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::new(
+            format_args!(
+                "Nothing was changed, because no peer can use the shared {}",
+                unusable.join(", ")
+            ),
+            "Correct the catalog or the machines. If a machine becomes ready for it later, add --force.",
+        ))
     }
 
     /// Makes the peers try busy ports again. Its text has only what differs from this survey. `is_applied` is false if
@@ -142,6 +174,22 @@ fn accepted_items(reports: &PeerReports) -> impl Iterator<Item = &SharedItemRepo
     reports
         .filter(|report| report.accepts_shared)
         .flat_map(|report| &report.items)
+}
+
+/// Returns the reason why no peer can use an item; `None`: one can, or it may be meant for a silent peer.
+fn explain_unusable(reports: &PeerReports, kind: SharedKind, name: &str) -> Option<String> {
+    let mut first_obstacle = None;
+    for report in accepted_items(reports).filter(|report| report.kind == kind.section() && report.name == name) {
+        // The report of a peer that can use the item has no obstacle.
+        let obstacle = report.obstacle.as_ref()?;
+        first_obstacle.get_or_insert(obstacle);
+    }
+
+    match first_obstacle {
+        Some(obstacle) => Some(obstacle.message.replace(char::is_control, " ")),
+        None if reports.silent_peers().is_empty() => Some("it is meant for no peer with `accept_shared`".to_owned()),
+        None => None,
+    }
 }
 
 /// Returns a warning for each item that no peer takes, such as one with a misspelled region.

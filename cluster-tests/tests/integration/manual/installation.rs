@@ -82,7 +82,7 @@ impl<'n> Installation<'n> {
             fs::write(self.path(CATALOG), self.localized_catalog()).expect("can write the catalog");
             self.run(&format!("evenkeel apply {CATALOG} --yes"))?;
 
-            // `apply` also succeeds if a peer cannot use a shared item.
+            // `apply` also succeeds if only some peers can use a shared item.
             let answers = self.run("evenkeel api /api/v1/shared-settings")?;
             if answers.contains("\"unused\"") || answers.contains("\"partial\"") || answers.contains("\"last_good\"") {
                 return Err(answers);

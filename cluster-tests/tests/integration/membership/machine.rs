@@ -176,12 +176,16 @@ listen = "{web}" # for clients
         )
     }
 
+    /// Applies a catalog, which may have shared settings for machines that join later.
     #[track_caller]
     pub(super) fn apply(&self, catalog: &str) -> String {
         let file = self.path("catalog.toml");
         fs::write(&file, catalog).expect("can write the catalog");
-        self.run(&["apply", "--yes", file.to_str().expect("the path is UTF-8")], "")
-            .expect("the command succeeds")
+        self.run(
+            &["apply", "--yes", "--force", file.to_str().expect("the path is UTF-8")],
+            "",
+        )
+        .expect("the command succeeds")
     }
 }
 

@@ -316,7 +316,7 @@ fn opt_in_to_shared_settings(machine: &Machine<'_>) {
         "/root/shared.toml",
         &format!("{OWN_CATALOG}[[shared.listener]]\nname = 'more'\nlisten = '0.0.0.0:81'"),
     );
-    machine.sh("evenkeel apply --yes /root/shared.toml");
+    machine.sh("evenkeel apply --yes --force /root/shared.toml");
     wait_until("the notice", || {
         machine
             .sh("evenkeel api /api/v1/problems")

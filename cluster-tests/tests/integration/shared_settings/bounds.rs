@@ -16,7 +16,7 @@ fn shared_settings_have_no_effect_until_the_file_accepts_them() {
     cluster.start_all();
 
     let shop = ports::free();
-    cluster.apply(&shared_port("shop", shop, "p1"));
+    cluster.force(&shared_port("shop", shop, "p1"));
     wait_until("the notice", || cluster.has_problem("shared_settings_ignored"));
     assert!(is_closed(shop));
 
@@ -37,7 +37,7 @@ fn a_witness_opens_no_port_and_uses_a_webhook_whose_url_viewers_cannot_read() {
         "[[shared.webhook]]\nname = 'chat'\nurl = '{}'\n",
         receiver.url("/s3cret")
     );
-    let applied = cluster.apply(&(webhook + &shared_port("shop", shop, "p1")));
+    let applied = cluster.force(&(webhook + &shared_port("shop", shop, "p1")));
 
     cluster.wait_for_state(0, "chat", "used");
     cluster.output(&["alerts", "test", "chat"]);

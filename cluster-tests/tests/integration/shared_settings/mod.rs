@@ -144,6 +144,13 @@ impl SharingPeers {
         serde_json::from_str(&output).expect("the output is JSON")
     }
 
+    /// Applies settings that no peer can use.
+    #[track_caller]
+    fn force(&self, sections: &str) -> Value {
+        let output = self.output(&["apply", "--yes", "--force", "--json", &self.write_catalog(sections)]);
+        serde_json::from_str(&output).expect("the output is JSON")
+    }
+
     /// Returns to the revision that this result of [`Self::apply`] names.
     #[track_caller]
     fn roll_back_to(&self, applied: &Value) {

@@ -71,7 +71,7 @@ fn an_unusable_listener_keeps_its_last_good_form_also_after_a_reboot() {
     wait_until("the port", || is_served(shop));
 
     let forbidden = cluster.path("outside.log");
-    cluster.apply(&format!("{listener}access_log.to = 'file:{}'", forbidden.display()));
+    cluster.force(&format!("{listener}access_log.to = 'file:{}'", forbidden.display()));
     cluster.wait_for_state(0, "shop", "last_good");
     assert_eq!(encoding(shop).as_deref(), Some("gzip"));
 
@@ -116,4 +116,37 @@ fn a_rollback_takes_effect_while_the_own_file_is_broken() {
     wait_until("the right port", || is_served(right) && is_closed(wrong));
     assert!(is_served(cluster.peers[0].listener("web")));
     assert!(cluster.has_problem("reload_rejected"));
+}
+
+#[test]
+fn a_change_that_no_peer_can_use_fails_before_it_is_written() {
+    let cluster = SharingPeers::start(&[WEB]);
+    let site = |folder: &str| format!("[[site]]\nhost = 'test'\nfiles = {:?}\n", cluster.path(folder));
+    cluster.apply(&site("www/docs"));
+    let stored = || cluster.peers[0].json("/api/v1/catalog")["desired"].clone();
+    let before = stored();
+
+    let owner = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (sections, reason) in [
+        (site("www/dcos"), "dcos"),
+        (
+            shared_port("busy", owner.local_addr().unwrap(), "p1"),
+            "another program",
+        ),
+        (shared_port("lost", ports::free(), "p9"), "meant for no peer"),
+    ] {
+        for flag in ["--yes", "--dry-run"] {
+            let refused = cluster.run(&["apply", flag, &cluster.write_catalog(&sections)]);
+            assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+            assert!(refused.err.contains(reason), "{refused:?}");
+        }
+    }
+    assert_eq!(stored(), before);
+
+    // Once it is stored, an unusable item blocks no other change.
+    cluster.force(&site("www/later"));
+    assert_eq!(
+        cluster.apply(&(site("www/later") + &cluster.pool("more")))["changed"],
+        true
+    );
 }

@@ -64,7 +64,7 @@ fn apply(site: &Site, catalog: &str) -> String {
     let folder = tempfile::tempdir().expect("can create a folder");
     let file = folder.path().join("catalog.toml");
     fs::write(&file, catalog).expect("can write the catalog");
-    run(site, &["apply", &file.to_string_lossy(), "--yes"])
+    run(site, &["apply", &file.to_string_lossy(), "--yes", "--force"])
 }
 
 #[track_caller]
