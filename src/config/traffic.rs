@@ -10,7 +10,7 @@ use evenkeel_core::model::{CatalogParts, Pool, PoolName};
 use evenkeel_core::route::Table;
 use evenkeel_core::settings::{DocumentReader, SectionReader, inline, list, section, table};
 use evenkeel_core::tls::TlsProfile;
-use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
+use evenkeel_proxy::{CertificateGuard, ListenerSettings, Protocol, StaticFolder};
 
 use super::api_settings::ApiSettings;
 use super::geoip::read_geoip;
@@ -69,6 +69,7 @@ impl TrafficSections {
                 http.folders = Arc::clone(&folders);
             }
         }
+        CertificateGuard::install(&mut traffic.listeners, &[]);
         if let Some(dns) = &mut traffic.dns {
             super::dns::complete(s.reader, dns, &traffic.listeners);
         }

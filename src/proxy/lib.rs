@@ -67,8 +67,8 @@ pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};
 pub use settings::{
-    ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, ProxySettings,
-    StaticFolder, TcpSettings, certificate_files, warn_of_shared_groups,
+    CertificateGuard, ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls,
+    Protocol, ProxySettings, StaticFolder, TcpSettings, certificate_files, warn_of_shared_groups,
 };
 pub use site_api_request::{REVISION_FIELD, SiteApiContent, SiteApiRequest, SiteApiUpload};
 pub use sticky::{CookieKeys, CookieKeysCell};

@@ -379,6 +379,11 @@ impl TlsServer {
         self.client_rules.is_some()
     }
 
+    /// Returns whether clients without a certificate are rejected.
+    pub fn requires_client_certificates(&self) -> bool {
+        self.client_rules.is_some_and(|(_, is_required)| is_required)
+    }
+
     /// Returns whether both have the same settings for client certificates, and so accept the same clients.
     pub fn accepts_same_clients(&self, other: &Self) -> bool {
         self.client_rules == other.client_rules

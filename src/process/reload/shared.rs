@@ -139,7 +139,7 @@ impl SettingsReloader {
     /// false if there are none.
     pub(crate) fn postpone_shared(&mut self) -> bool {
         let own = &self.shared.own().peer;
-        self.settings.peer.proxy.listeners.clone_from(&own.proxy.listeners);
+        self.settings.peer.proxy.listeners = self.shared.selection.listeners_without_items(own);
         self.settings.peer.addresses.clone_from(&own.addresses);
         self.shared.selection.forget_forms_in_use()
     }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use evenkeel_core::model::{SharedItem, SharedKind};
 use evenkeel_core::settings::Setting;
-use evenkeel_proxy::{Protocol, StaticFolder};
+use evenkeel_proxy::{CertificateGuard, ListenerSettings, Protocol, StaticFolder};
 
+use super::restrictions::own_listener_lacks_restrictions;
 use super::selection::ItemSelection;
 use crate::config::{ItemSettings, Settings};
-use crate::peer::PeerSettings;
+use crate::peer::{PeerSettings, SharedItemState};
 
 /// Returns true if this full name of a key belongs to a listener, an address, a folder or a webhook.
 pub(crate) fn is_item_key(key: &str) -> bool {
@@ -30,6 +31,20 @@ pub(super) fn find_own_settings(item: &SharedItem, own: &PeerSettings) -> Option
         }
         SharedKind::Files | SharedKind::Webhook => None,
     }
+}
+
+/// Removes the machine's own listeners that would run without the restrictions of the `unused` items. The others do not
+/// take over their sites.
+fn close_unrestricted<'i>(
+    listeners: &mut Vec<ListenerSettings>,
+    unused: impl Iterator<Item = &'i SharedItem>,
+    own: &PeerSettings,
+) {
+    let mut closed = Vec::new();
+    for item in unused.filter(|item| own_listener_lacks_restrictions(item, own)) {
+        closed.extend(listeners.extract_if(.., |listener| listener.name.as_str() == item.name));
+    }
+    CertificateGuard::install(listeners, &closed);
 }
 
 impl ItemSelection {
@@ -61,6 +76,9 @@ impl ItemSelection {
             }
         }
 
+        let unused = self.items.iter().filter(|item| item.state == SharedItemState::Unused);
+        close_unrestricted(&mut peer.proxy.listeners, unused.map(|item| &item.wanted), &own.peer);
+
         let folders: Arc<[StaticFolder]> = folders.into();
         for listener in &mut peer.proxy.listeners {
             if let Protocol::Http(http) = &mut listener.protocol {
@@ -68,6 +86,13 @@ impl ItemSelection {
             }
         }
         settings
+    }
+
+    /// Returns the listeners that the machine may open without any of the items.
+    pub(crate) fn listeners_without_items(&self, own: &PeerSettings) -> Vec<ListenerSettings> {
+        let mut listeners = own.proxy.listeners.clone();
+        close_unrestricted(&mut listeners, self.items.iter().map(|item| &item.wanted), own);
+        listeners
     }
 
     /// Returns the `values` of the machine's own settings together with those of the items in use.

@@ -7,6 +7,7 @@
 mod merge;
 mod obstacles;
 mod report;
+mod restrictions;
 mod saved;
 mod selection;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use evenkeel_proxy::{ListenerSettings, Protocol};
 use serde_json::Value;
 
 use super::SharedLayer;
+use super::restrictions::has_restrictions;
 use super::selection::{ItemSelection, SelectedItem, is_meant_for};
 use crate::config::ItemSettings;
 use crate::peer::{PeerSettings, SettingsReport, SharedItemReport, SharedItemState};
@@ -201,6 +202,9 @@ fn describe_failure(item: &SelectedItem) -> Option<Problem> {
     let consequence = match item.state {
         SharedItemState::LastGood => format!("This peer keeps the last good form of the shared {label}"),
         SharedItemState::Partial => format!("This peer runs the shared {label} without its error pages or access log"),
+        SharedItemState::Unused if has_restrictions(&item.wanted) => {
+            format!("This peer cannot use the shared {label}, and lets in no client that it would keep out")
+        }
         SharedItemState::Unused => format!("This peer cannot use the shared {label}"),
         // A missing folder that is in use has a problem of its own, which names the sites.
         SharedItemState::Used | SharedItemState::Replaced => return None,

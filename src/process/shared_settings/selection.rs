@@ -8,6 +8,7 @@ use evenkeel_core::model::{Member, SharedItem, SharedKind};
 
 use super::merge::find_own_settings;
 use super::obstacles;
+use super::restrictions::{has_restrictions, keeps_restrictions, own_listener_lacks_restrictions};
 use crate::config::{ItemSettings, MergedItem, Settings, read_merged_item};
 use crate::peer::{ObstacleCause, PeerSettings, SharedItemObstacle, SharedItemState};
 
@@ -171,7 +172,8 @@ impl Selector<'_> {
             return selected(SharedItemState::Used, Some(item), read.ok(), None);
         };
 
-        let last_good = self.previous.last_good_of(item);
+        let earlier_form = self.previous.last_good_of(item);
+        let last_good = earlier_form.filter(|form| keeps_restrictions(form, item));
         if let Some(form) = last_good
             && let Some(merged) = self.try_last_good(form, selection)
         {
@@ -186,7 +188,11 @@ impl Selector<'_> {
                 return selected(SharedItemState::Partial, Some(form), Some(merged), Some(obstacle));
             }
         }
-        selected(SharedItemState::Unused, None, None, Some(obstacle))
+
+        // The next start uses the saved forms before it has the catalog, and must keep this port closed too.
+        let would_open = earlier_form.is_some() || own_listener_lacks_restrictions(item, &self.own.peer);
+        let is_saved = has_restrictions(item) && last_good.is_none() && would_open;
+        selected(SharedItemState::Unused, is_saved.then_some(item), None, Some(obstacle))
     }
 
     /// Returns true if the machine has an item that takes the place of this one as a whole.

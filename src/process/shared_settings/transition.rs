@@ -4,6 +4,7 @@ use evenkeel_cluster::catalog::read_followed_file;
 use evenkeel_core::model::{Catalog, SharedItem, SharedKind};
 
 use super::SharedLayer;
+use super::restrictions::has_restrictions;
 use crate::config::read_shared_items;
 use crate::peer::PeerSettings;
 
@@ -17,6 +18,14 @@ impl SharedLayer {
         for next_item in next.shared() {
             let is_new = !self.wanted.iter().any(|item| item.is_same_item(next_item));
             if is_new && matches!(next_item.kind, SharedKind::Files | SharedKind::Webhook) {
+                self.wanted.push(next_item.clone());
+            }
+
+            // A listener keeps clients out before it gets the sites that are not meant for them.
+            let only_adds_keys = next_item.text("listen").is_none() && next_item.text("pool").is_none();
+            let is_restricted = |item: &SharedItem| item.is_same_item(next_item) && has_restrictions(item);
+            if only_adds_keys && has_restrictions(next_item) && !self.wanted.iter().any(is_restricted) {
+                self.wanted.retain(|item| !item.is_same_item(next_item));
                 self.wanted.push(next_item.clone());
             }
         }

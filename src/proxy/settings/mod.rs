@@ -1,12 +1,14 @@
 //! Settings of the data plane and its listeners.
 
 pub mod certificate_files;
+mod certificate_guard;
 mod folder;
 mod key_exchange;
 mod listener;
 mod protocol;
 mod tls;
 
+pub use certificate_guard::CertificateGuard;
 pub use folder::StaticFolder;
 pub use key_exchange::warn_of_shared_groups;
 pub use listener::ListenerSettings;

@@ -11,6 +11,7 @@ use evenkeel_core::settings::{
     inline, integer, is_one_of, optional_table, quote, section,
 };
 
+use super::certificate_guard::CertificateGuard;
 use super::folder::StaticFolder;
 use crate::{Compression, ErrorPages};
 
@@ -136,6 +137,8 @@ section! {
         error_pages: ErrorPages = optional_table(ErrorPages::read).map(Option::unwrap_or_default),
         /// Folders with static files on this machine, to which routes refer.
         folders: Arc<[StaticFolder]> = Field::fixed(Arc::from([])),
+        /// For a listener without TLS: the sites that other listeners serve only to clients with certificates.
+        certificate_guard: Option<Arc<CertificateGuard>> = Field::fixed(None),
     }
 }
 

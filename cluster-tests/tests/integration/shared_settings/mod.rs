@@ -1,6 +1,7 @@
 //! Listeners, folders and webhooks in the catalog. All peers are on one machine, so each shared port is for one peer.
 
 mod bounds;
+mod client_certificates;
 mod obstacles;
 mod restarts;
 mod sources;
