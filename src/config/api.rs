@@ -46,8 +46,8 @@ section! {
         listen: ListenAddress = LISTEN.default_value(ListenAddress::default()),
         /// TLS for connections from clients. Without this section, they do not use TLS.
         tls: Option<ListenerTls> = optional_table(|s| ListenerTls::read_with_default(s, &["http/1.1", "http/1.0"])),
-        /// A person or program that may use the API. Without users, everybody who can connect to the API from this
-        /// machine has `without_users.role`. `/health` and `/api/openapi.json` never require a login.
+        /// A person or program that may use the API. Without users, `without_users.role` says what the accounts of
+        /// this machine may do. `/health` and `/api/openapi.json` never require a login.
         user: Vec<User> = list(read_user).at_most(API_USERS_MAX),
         /// Access while the API has no users.
         without_users: WithoutUsersKeys = table(WithoutUsersKeys::read),
@@ -66,7 +66,8 @@ section! {
     struct WithoutUsersKeys {
         /// Role of everybody who connects to `api.listen`. The settings of the package have `"viewer"`. At the command
         /// socket, root and the user that runs the peer are always admins.
-        role: UserRole = ROLE_WITHOUT_USERS.default_value(UserRole::Admin),
+        role: Option<UserRole> =
+            ROLE_WITHOUT_USERS.optional("admin for root, the peer's own account and a Unix socket; else viewer"),
     }
 }
 

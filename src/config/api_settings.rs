@@ -10,23 +10,12 @@ use evenkeel_proxy::ListenerTls;
 use super::api_users::{UserList, UserRole};
 
 /// Settings of the API.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApiSettings {
     listen: ListenAddress,
     tls: Option<ListenerTls>,
     access: UserList,
-    role_without_users: UserRole,
-}
-
-impl Default for ApiSettings {
-    fn default() -> Self {
-        Self {
-            listen: ListenAddress::default(),
-            tls: None,
-            access: UserList::default(),
-            role_without_users: UserRole::Admin,
-        }
-    }
+    role_without_users: Option<UserRole>,
 }
 
 /// Address of the API.
@@ -81,20 +70,21 @@ impl ApiSettings {
     }
 
     /// Returns these settings with another role for the clients of an API that has no users.
-    pub(crate) fn with_role_without_users(self, role_without_users: UserRole) -> Self {
+    pub(crate) fn with_role_without_users(self, role_without_users: Option<UserRole>) -> Self {
         Self {
             role_without_users,
             ..self
         }
     }
 
-    /// Returns the role of all clients while the API has no users. It does not apply at the command socket.
-    pub(crate) fn role_without_users(&self) -> UserRole {
+    /// Returns the role of all clients while the API has no users; `None`: it depends on their account. It does not
+    /// apply at the command socket.
+    pub(crate) fn role_without_users(&self) -> Option<UserRole> {
         self.role_without_users
     }
 
-    /// Creates settings for this port on loopback, without users: every client on the machine has full access. Port 0
-    /// selects a free port.
+    /// Creates settings for this port on loopback, without users: root and the account of this process have full
+    /// access, and other accounts read. Port 0 selects a free port.
     pub fn of_loopback(port: u16) -> Self {
         Self {
             listen: ListenAddress::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),

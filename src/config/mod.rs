@@ -67,9 +67,9 @@ pub use evenkeel_core::settings::Setting;
 pub use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin, Warning};
 pub(crate) use loaded::describe_fault;
 pub use loaded::{LoadedSettings, SettingsError};
-pub(crate) use overrides::PREDECESSOR_VARIABLE;
 #[cfg(feature = "cli")]
 pub(crate) use overrides::preferred_editor;
+pub(crate) use overrides::{COMMAND_SOCKET, PREDECESSOR_VARIABLE};
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub(crate) use program::{ProgramSettings, builder_error, builder_origin, key_error};
 pub use settings::Settings;

@@ -219,6 +219,9 @@ pub(crate) fn user_file_path(name: &str) -> Option<PathBuf> {
 /// Environment variable with the id of the process that this one replaces.
 pub(crate) const PREDECESSOR_VARIABLE: &str = "EVENKEEL_PREDECESSOR";
 
+/// The name of the socket for commands.
+pub(crate) const COMMAND_SOCKET: &str = "commands.sock";
+
 impl Environment {
     /// Returns the name of the user who has started this process with `sudo`.
     pub(crate) fn sudo_user(&self) -> Option<&str> {
@@ -240,7 +243,7 @@ impl Environment {
     pub(crate) fn command_socket(&self) -> Option<PathBuf> {
         // systemd separates several folders with colons.
         let folder = self.get("RUNTIME_DIRECTORY")?.split(':').next()?;
-        Some(Path::new(folder).join("commands.sock"))
+        Some(Path::new(folder).join(COMMAND_SOCKET))
     }
 
     /// Returns true if systemd has started the process with the id `process` as the main process of a service.

@@ -168,10 +168,10 @@ fn report_start(running: &Peer, data_dir: &Path) {
     tracing::info!(peer = %handles.id, region = %handles.region, data_dir = %data_dir.display(), "Peer started");
 
     let role_without_users = running.api().settings().load().role_without_users();
-    if running.api().is_open() && role_without_users == UserRole::Admin {
+    if running.api().is_open() && role_without_users == Some(UserRole::Admin) {
         tracing::info!(
             "The API has no users: anyone on this machine can read and change everything. To require a login, add \
-                [[api.user]]. To require sudo for changes, set role = \"viewer\" in [api.without_users]."
+                [[api.user]]. To require sudo for changes, remove `role` from [api.without_users]."
         );
     }
 }

@@ -27,6 +27,8 @@ use crate::config::api_settings::ApiSettings;
 pub(crate) enum ApiClient {
     /// A client connected over TCP, with its address.
     Ip(IpAddr),
+    /// A client on loopback whose socket belongs to root or to the user that runs the peer.
+    OwnAccount(IpAddr),
     /// A client connected through the Unix socket.
     Unix,
     /// A command of root or of the user that runs the peer, through the socket for commands. It needs no login.
@@ -35,13 +37,24 @@ pub(crate) enum ApiClient {
 
 impl ApiClient {
     /// The client of a request that did not come through the accept loop, as in tests.
-    pub(crate) const LOCAL: Self = Self::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    pub(crate) const LOCAL: Self = Self::OwnAccount(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    /// A client of a listener whose node is this API.
+    pub(crate) const OF_LISTENER: Self = Self::Ip(sys::LISTENER_CLIENT);
 
     /// Returns the key under which the connections and failed logins of this client are counted.
     pub(crate) fn limit_key(self) -> LimitKey<'static> {
         match self {
-            Self::Ip(ip) => LimitKey::client(ip, Ipv6Prefix::DEFAULT),
+            Self::Ip(ip) | Self::OwnAccount(ip) => LimitKey::client(ip, Ipv6Prefix::DEFAULT),
             Self::Unix | Self::Owner => LimitKey::All,
+        }
+    }
+
+    /// Returns the role of this client while the API has no users, unless the settings name one for everybody.
+    fn default_role(self) -> UserRole {
+        match self {
+            Self::Ip(_) => UserRole::Viewer,
+            // The permissions of a Unix socket have let the client in.
+            Self::OwnAccount(_) | Self::Unix | Self::Owner => UserRole::Admin,
         }
     }
 
@@ -54,7 +67,7 @@ impl ApiClient {
 impl fmt::Display for ApiClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ip(ip) => ip.to_canonical().fmt(f),
+            Self::Ip(ip) | Self::OwnAccount(ip) => ip.to_canonical().fmt(f),
             Self::Unix | Self::Owner => f.write_str("unix"),
         }
     }
@@ -222,7 +235,7 @@ impl Authenticator {
     pub(crate) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
         Caller {
             user: user.map(|user| user.name.to_string()),
-            role: user.map_or(settings.role_without_users(), |user| user.role),
+            role: user.map_or(UserRole::Viewer, |user| user.role),
             registers: user.and_then(|user| user.registers.clone()),
             token_login: None,
             expires_at: user.and_then(|user| user.expires_at),
@@ -253,7 +266,10 @@ impl Authenticator {
             });
         }
         if access.is_open() {
-            return Ok(self.create_caller(&settings, None));
+            return Ok(Caller {
+                role: settings.role_without_users().unwrap_or(client.default_role()),
+                ..self.create_caller(&settings, None)
+            });
         }
 
         let user = match RequestCredentials::from_headers(fields) {
@@ -393,6 +409,33 @@ impl Drop for ChangeRecord {
         let user = user.as_deref();
         tracing::info!(%method, path, user, %from, status, "Change requested through the API");
     }
+}
+
+/// Keeps the clients of listeners, who may be anywhere, to `/health` and `/metrics` unless they can log in.
+pub(crate) async fn confine_clients_of_listeners(
+    State(gate): State<Authenticator>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let client = ApiClient::from_extensions(request.extensions());
+    let path = request.uri().path();
+    if client != ApiClient::OF_LISTENER || matches!(path, "/health" | "/metrics") {
+        return Ok(next.run(request).await);
+    }
+
+    if gate.needs_no_login() {
+        return Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            "Without a login, clients of a listener get only /health and /metrics.",
+            "Use a site with `dashboard`, or add a user with `evenkeel passwd` or `evenkeel token`.",
+        ));
+    }
+    // All other operations ask for the login themselves.
+    if path == "/api/openapi.json" {
+        gate.authenticate(request.headers(), client).await?;
+    }
+    Ok(next.run(request).await)
 }
 
 /// Authenticates the sender of a request, rejects it if the user's role is too low, and logs requests that change

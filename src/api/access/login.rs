@@ -96,7 +96,7 @@ impl Authenticator {
 fn is_safe_for_passwords(client: ApiClient, has_tls: bool) -> bool {
     match client {
         ApiClient::Unix | ApiClient::Owner => true,
-        ApiClient::Ip(ip) => has_tls || ip.to_canonical().is_loopback(),
+        ApiClient::Ip(ip) | ApiClient::OwnAccount(ip) => has_tls || ip.to_canonical().is_loopback(),
     }
 }
 

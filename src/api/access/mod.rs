@@ -1,7 +1,7 @@
 //! Access to the API: users with passwords, tokens for programs, and the permissions of each role.
 //!
-//! Without users, every client that reaches the API has the same role, by default `admin`. Therefore the API is then
-//! reachable only from its own machine, which [`Settings`](super::Settings) ensures.
+//! Without users, the API is reachable only from its own machine, which [`Settings`](super::Settings) ensures. By
+//! default, root and the account of the peer are admins then, and others read. `socket_owner.rs` tells them apart.
 //!
 //! `core/login/` checks passwords and tokens, and limits failed logins. `gate.rs` authenticates each request,
 //! and logs requests that change something. `origin.rs` rejects requests of other sites' pages. `login.rs` lets users
@@ -13,6 +13,7 @@ pub(crate) mod login;
 pub(crate) mod origin;
 pub(crate) mod session;
 mod shared_token;
+pub(crate) mod socket_owner;
 
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ use std::{fmt, io};
 use evenkeel_core::model::{AddressError, Host, NodeAddress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::config::Environment;
+use crate::config::{COMMAND_SOCKET, Environment, MachineDefaults};
 
 /// Address of a peer's API.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -25,11 +25,16 @@ impl ApiAddress {
     /// 127.0.0.1:8080.
     pub(crate) fn on_this_machine() -> Self {
         // If another service runs the command, the environment names the folder of that service.
-        let in_environment = Environment::of_process().command_socket();
+        let environment = Environment::of_process();
+        let of_package = PathBuf::from("/run/evenkeel/commands.sock");
+        let machine = MachineDefaults::of_process(&environment);
+        let in_data_folder = machine.state.of(&machine.peer_id).join(COMMAND_SOCKET);
+
         Self::of_sockets(
-            in_environment
+            environment
+                .command_socket()
                 .into_iter()
-                .chain([PathBuf::from("/run/evenkeel/commands.sock")]),
+                .chain([of_package, in_data_folder]),
         )
     }
 
@@ -50,7 +55,7 @@ impl ApiAddress {
 
     /// Returns true for the socket at which a peer accepts the commands of its machine.
     pub(super) fn is_command_socket(&self) -> bool {
-        matches!(self, Self::Unix(path) if path.ends_with("commands.sock"))
+        matches!(self, Self::Unix(path) if path.ends_with(COMMAND_SOCKET))
     }
 
     /// Returns true if the address uses TLS.

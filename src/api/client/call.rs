@@ -310,8 +310,8 @@ impl ApiConnection {
             }
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) => CliError::new(
                 "This command works only at the command socket of a peer of this version",
-                "Run it with sudo on the machine of the peer, without --api and without a context. A peer that systemd \
-                 has not started has that socket only if RUNTIME_DIRECTORY names a folder for it.",
+                "Run it with sudo on the machine of the peer, without --api and without a context. If the peer has \
+                 its own id or data_dir, add --api unix:DATA_FOLDER/commands.sock.",
             ),
             error => error.into_cli_error(self, path),
         }

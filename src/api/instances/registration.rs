@@ -177,7 +177,7 @@ fn find_permitted_pool(call: &Call, name: &str) -> Result<PoolName, ApiError> {
 /// Returns the address of an instance, if the caller may register it.
 fn permit_address(call: &Call, named: Option<IpAddr>) -> Result<IpAddr, ApiError> {
     let own = match call.client {
-        ApiClient::Ip(ip) => ip.to_canonical(),
+        ApiClient::Ip(ip) | ApiClient::OwnAccount(ip) => ip.to_canonical(),
         ApiClient::Unix | ApiClient::Owner => IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
     let address = named.map_or(own, |ip| ip.to_canonical());

@@ -71,7 +71,7 @@ impl Operation for ListEndpoints {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let from = parse_client_ip("from", self.from.as_deref())?.or_else(|| match call.client {
-            ApiClient::Ip(ip) => Some(ip.to_canonical()),
+            ApiClient::Ip(ip) | ApiClient::OwnAccount(ip) => Some(ip.to_canonical()),
             ApiClient::Unix | ApiClient::Owner => None,
         });
         let view = call.handles.view.load();

@@ -5,17 +5,21 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener as StdUnixListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use evenkeel_core::sys::DataFolder;
 use tokio::net::{UnixListener, UnixStream};
 
-/// The socket for commands. Its file is removed with it.
+use crate::config::COMMAND_SOCKET;
+
+/// The socket for commands.
 #[derive(Debug)]
 pub(crate) struct CommandSocket {
     listener: StdUnixListener,
     path: PathBuf,
-    /// Inode of the file. If the file has another one, it belongs to a process that has replaced this one.
-    inode: u64,
+    /// Inode of the file, which is removed with the socket; `None`: it stays. If the file has another inode, it belongs
+    /// to a process that has replaced this one.
+    inode: Option<u64>,
 }
 
 impl CommandSocket {
@@ -26,7 +30,7 @@ impl CommandSocket {
         // A process with the same id may have been killed here.
         let _ = fs::remove_file(&new);
         let listener = StdUnixListener::bind(&new)?;
-        let inode = fs::symlink_metadata(&new)?.ino();
+        let inode = Some(fs::symlink_metadata(&new)?.ino());
         let mut socket = Self {
             listener,
             path: new,
@@ -40,6 +44,16 @@ impl CommandSocket {
         Ok(socket)
     }
 
+    /// Creates the socket in a data folder that no peer uses. Blocks.
+    pub(crate) fn bind_in_data_folder(path: &Path) -> io::Result<Self> {
+        // Without the lock, a peer that is started twice would take the socket from its first process.
+        let _locked = DataFolder::open_and_lock(path).map_err(io::Error::other)?;
+        let mut socket = Self::bind(path.join(COMMAND_SOCKET))?;
+        // The file stays, because a disk that hangs must not keep the process from ending.
+        socket.inode = None;
+        Ok(socket)
+    }
+
     /// Creates a listener for the socket on the current runtime.
     pub(crate) fn to_listener(&self) -> io::Result<UnixListener> {
         UnixListener::from_std(self.listener.try_clone()?)
@@ -48,7 +62,9 @@ impl CommandSocket {
 
 impl Drop for CommandSocket {
     fn drop(&mut self) {
-        if fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode) {
+        if let Some(inode) = self.inode
+            && fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == inode)
+        {
             let _ = fs::remove_file(&self.path);
         }
     }

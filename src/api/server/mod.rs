@@ -53,6 +53,7 @@ use self::command_socket::{CommandSocket, accept_command};
 use self::lingering_close::LingeringStream;
 use self::write_timeout::WriteTimeoutStream;
 use super::access::ApiClient;
+use super::access::socket_owner::is_own_account;
 use super::operation::SettingsCell;
 use super::restart::control::{RestartCell, RestartControl};
 use crate::config::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
@@ -127,6 +128,7 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
 
             listener.set_nonblocking(true)?;
             let bound_address = listener.local_addr()?;
+            sys::mark_api_address(bound_address);
             (ApiSocket::Ip(listener), ListenAddress::Ip(bound_address))
         }
         ListenAddress::Unix(path) => (bind_unix(path, inherited)?, settings.listen().clone()),
@@ -375,8 +377,8 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
             (result, slot) = next_client => match result {
                 Ok(accepted) => {
                     let Some(client_permit) = accepted.acquire_permit(&limiter, &limit_per_client) else { continue };
-                    let tls = listener.settings.load().tls().cloned();
-                    let connection = serve_connection(accepted, tls, router.clone(), stop.clone());
+                    let settings = listener.settings.load_full();
+                    let connection = serve_connection(accepted, settings, router.clone(), stop.clone());
                     connections.spawn(async move {
                         let _permits = (slot, client_permit);
                         connection.await;
@@ -400,24 +402,42 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
 
 async fn serve_connection(
     accepted: AcceptedStream,
-    tls: Option<ListenerTls>,
+    settings: Arc<ApiSettings>,
     router: Router,
     stop: watch::Receiver<()>,
 ) {
     let router_for = |client: ApiClient| Layer::layer(&Extension(client), router);
-    match (accepted, tls) {
-        (AcceptedStream::Unix(stream, client), _) => serve_stream(stream, router_for(client), stop).await,
-        (AcceptedStream::Ip(stream, from), None) => {
-            serve_stream(stream, router_for(ApiClient::Ip(from.ip())), stop).await;
-        }
-        (AcceptedStream::Ip(stream, from), Some(tls)) => {
-            match timeout(tls.handshake_timeout, handshake(stream, &tls)).await {
-                Ok(Ok(stream)) => serve_stream(stream, router_for(ApiClient::Ip(from.ip())), stop).await,
-                Ok(Err(error)) => tracing::debug!(%error, %from, "TLS handshake of an API client failed"),
-                Err(_) => tracing::debug!(%from, "TLS handshake of an API client timed out"),
-            }
-        }
+    let (stream, from) = match accepted {
+        AcceptedStream::Unix(stream, client) => return serve_stream(stream, router_for(client), stop).await,
+        AcceptedStream::Ip(stream, from) => (stream, from),
+    };
+
+    let router = router_for(identify_client(&stream, from, &settings).await);
+    let Some(tls) = settings.tls() else {
+        return serve_stream(stream, router, stop).await;
+    };
+    match timeout(tls.handshake_timeout, handshake(stream, tls)).await {
+        Ok(Ok(stream)) => serve_stream(stream, router, stop).await,
+        Ok(Err(error)) => tracing::debug!(%error, %from, "TLS handshake of an API client failed"),
+        Err(_) => tracing::debug!(%from, "TLS handshake of an API client timed out"),
     }
+}
+
+/// Returns the client of a TCP connection. Its account is looked up only if the role depends on it.
+async fn identify_client(stream: &TcpStream, from: SocketAddr, settings: &ApiSettings) -> ApiClient {
+    // The socket belongs to the peer, but the requests are those of anybody.
+    if from.ip().to_canonical() == sys::LISTENER_CLIENT {
+        return ApiClient::OF_LISTENER;
+    }
+
+    if settings.access().is_open()
+        && settings.role_without_users().is_none()
+        && let Ok(own_address) = stream.local_addr()
+        && is_own_account(from, own_address).await
+    {
+        return ApiClient::OwnAccount(from.ip());
+    }
+    ApiClient::Ip(from.ip())
 }
 
 async fn handshake(stream: TcpStream, tls: &ListenerTls) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {

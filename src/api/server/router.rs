@@ -17,7 +17,7 @@ use tower_http::timeout::TimeoutLayer;
 
 use super::BoundApi;
 use super::request_body::read_body;
-use crate::api::access::gate::ApiClient;
+use crate::api::access::gate::{ApiClient, confine_clients_of_listeners};
 use crate::api::access::{Authenticator, RequiredAccess, UserRole, authorize, reject_cross_site_requests};
 use crate::api::operation::endpoint::Endpoint;
 use crate::api::operation::error::{ApiError, unify_error_format};
@@ -101,6 +101,7 @@ fn route_requests(
 ) -> Router {
     route_operations(endpoints.into_iter().collect(), pages, api, gate)
         .layer(from_fn_with_state(gate.clone(), reject_cross_site_requests))
+        .layer(from_fn_with_state(gate.clone(), confine_clients_of_listeners))
 }
 
 fn route_operations(endpoints: Vec<Endpoint>, pages: Router, api: &ApiState, gate: &Authenticator) -> Router {

@@ -56,8 +56,8 @@ pub use memory_limit::memory_limit_bytes;
 pub use mutex::lock;
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
-    NodeSocketRules, connect_to_node, connect_with_delayed_ack, exclude_api_socket, set_node_socket_rules,
-    tune_connection,
+    LISTENER_CLIENT, NodeSocketRules, connect_to_node, connect_with_delayed_ack, exclude_api_socket, mark_api_address,
+    set_node_socket_rules, tune_connection,
 };
 pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -30,6 +30,12 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 static RULES: RwLock<Option<Arc<NodeSocketRules>>> = RwLock::new(None);
 /// Paths of the APIs of this process. No node may have them, whatever is permitted.
 static API_SOCKETS: RwLock<BTreeSet<PathBuf>> = RwLock::new(BTreeSet::new());
+/// Loopback addresses of the APIs of this process.
+static API_ADDRESSES: RwLock<BTreeSet<SocketAddr>> = RwLock::new(BTreeSet::new());
+
+/// The address from which a peer connects to a node that is its own API. The API would otherwise take the clients of
+/// listeners for the peer's own account. Unlike a list of connections, an address also tells the next process.
+pub const LISTENER_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 101, 107, 1));
 
 /// Rules for Unix sockets of nodes on this machine.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +60,48 @@ pub fn exclude_api_socket(path: &Path) {
         .insert(path.to_owned());
 }
 
+/// Makes connections to a node at this address, which is that of an API of this process, come from
+/// [`LISTENER_CLIENT`].
+pub fn mark_api_address(address: SocketAddr) {
+    API_ADDRESSES
+        .write()
+        .unwrap_or_else(PoisonError::into_inner)
+        .insert(reached_address(address));
+}
+
+/// Returns the address at which a connection arrives: 0.0.0.0 and `::ffff:127.0.0.1` both lead to 127.0.0.1.
+fn reached_address(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip().to_canonical() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    SocketAddr::new(ip, address.port())
+}
+
+/// Creates the socket for a connection to a node, and returns it with the address to connect to.
+fn socket_for_node(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
+    let reached = reached_address(address);
+    let api_addresses = || API_ADDRESSES.read().unwrap_or_else(PoisonError::into_inner);
+    if !reached.ip().is_loopback() || !api_addresses().contains(&reached) {
+        let socket = if address.is_ipv4() {
+            TcpSocket::new_v4()
+        } else {
+            TcpSocket::new_v6()
+        };
+        return Ok((socket?, address));
+    }
+
+    // IPv6 has no second loopback address.
+    if reached.is_ipv6() {
+        let reason = "an API at ::1 cannot be a node; set api.listen to an address such as 127.0.0.1:8080";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+    }
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(SocketAddr::new(LISTENER_CLIENT, 0))?;
+    Ok((socket, reached))
+}
+
 /// Opens a connection to a node. `address` does not matter if the host is a Unix socket. Has no time limit of its own.
 pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
     if simulated::<ClosedPorts>().is_some() {
@@ -61,7 +109,8 @@ pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<Tcp
     }
 
     let Some(path) = host.socket_path() else {
-        return TcpStream::connect(address).await;
+        let (socket, address) = socket_for_node(address)?;
+        return socket.connect(address).await;
     };
     let rules = RULES
         .read()
@@ -88,11 +137,7 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
     if host.socket_path().is_some() {
         return Box::pin(connect_to_node(host, address)).await;
     }
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()
-    } else {
-        TcpSocket::new_v6()
-    }?;
+    let (socket, address) = socket_for_node(address)?;
     // Best effort: this only saves time.
     let _ = SockRef::from(&socket).set_tcp_quickack(false);
     socket.connect(address).await

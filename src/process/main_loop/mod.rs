@@ -39,7 +39,7 @@ pub(crate) struct PeerProcess {
     manager: Option<ServiceManager>,
     /// The reason why no other process can replace this one, if there is one.
     obstacle: Option<&'static str>,
-    /// Path of the socket for commands on this machine, if the process has one.
+    /// Path of the socket for commands on this machine; `None`: it is in the data folder.
     command_socket: Option<PathBuf>,
     /// Receives restart requests from the API.
     requests: mpsc::Receiver<RestartRequest>,
@@ -104,10 +104,11 @@ impl PeerProcess {
         api.set_shown_settings(shown_settings);
         api.allow_restarts(self.control.clone());
 
-        let Some(path) = self.command_socket.clone() else {
-            return;
+        let bound = match self.command_socket.clone() {
+            Some(path) => CommandSocket::bind(path),
+            None => CommandSocket::bind_in_data_folder(&self.settings().peer.data_dir),
         };
-        match CommandSocket::bind(path) {
+        match bound {
             Ok(socket) => api.set_command_socket(socket),
             Err(error) => tracing::info!(
                 %error,

@@ -292,8 +292,8 @@ fn use_another_account(machine: &Machine<'_>) {
     }
 }
 
-/// Asserts that an upgrade adds no keys to the settings of an earlier version. It keeps an open API and a key that the
-/// group reads, and names both.
+/// Asserts that an upgrade adds no keys to the settings of an earlier version. It keeps a key that the group reads,
+/// and names it. Other accounts only read the API.
 fn upgrade_earlier_settings(machine: &Machine<'_>) {
     machine.sh("cd /etc/evenkeel; sed -i '/without_users/,+1d; /^accept_shared/d; /_folders = /d' evenkeel.toml");
     let settings = machine.sh("cat /etc/evenkeel/evenkeel.toml");
@@ -301,12 +301,10 @@ fn upgrade_earlier_settings(machine: &Machine<'_>) {
 
     let output = machine.sh("dpkg --install /root/new.deb");
 
-    assert!(
-        output.contains("[api.without_users]") && output.contains("chmod 600"),
-        "{output}"
-    );
+    assert!(output.contains("chmod 600"), "{output}");
     assert!(!output.contains("To serve a site"), "{output}");
-    machine.sh("runuser --user nobody evenkeel bans add 192.0.2.10");
+    machine.sh("! runuser --user nobody evenkeel bans add 192.0.2.10");
+    machine.sh("evenkeel bans add 192.0.2.10 --api 127.0.0.1:8080");
     assert_eq!(machine.sh("cat /etc/evenkeel/evenkeel.toml"), settings);
 }
 
