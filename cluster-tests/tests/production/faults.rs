@@ -157,7 +157,7 @@ impl Fault {
             FaultKind::NoHttpsListener => {
                 edit_settings(r#"s/^name = "https"/name = "other"/; s/:443"/:81"/; /^tls = /d"#);
             }
-            FaultKind::NoCertificate => _ = victim.sh(&format!("evenkeel certificates remove-import {BANK}")),
+            FaultKind::NoCertificate => _ = victim.sh(&format!("evenkeel certificates remove-import --yes {BANK}")),
             FaultKind::ExpiredCertificate => cluster.import_certificate(Duration::from_secs(8)),
             FaultKind::DeadProvider => drop(cluster.servers.remove(&PROVIDER_PORT)),
             FaultKind::NodesAnswer500 => {

@@ -61,7 +61,7 @@ fn one_listener_serves_a_file_an_imported_and_an_ordered_certificate() {
                 "an imported name is not ordered"
             );
 
-            assert!(world.command(&["certificates", "remove-import", imported]).0);
+            assert!(world.command(&["certificates", "remove-import", "--yes", imported]).0);
             world.wait_for_certificate(imported);
         });
     });

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use evenkeel_cluster::shared_entries::{BOUND_NAME_PREFIX, USER_PREFIX};
-use evenkeel_control::certificates::CERTIFICATE_PREFIX;
+use evenkeel_control::certificates::{CERTIFICATE_PREFIX, ImportedCertificate};
 use evenkeel_core::model::{RegionName, sanitize_line};
 use serde::Serialize;
 
@@ -24,6 +24,9 @@ pub(super) struct RestorePlan {
     removed_users: Vec<String>,
     /// Users whose password becomes that of the backup.
     changed_users: Vec<String>,
+    /// The first names of the imported certificates that were removed after the backup, and come back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    removed_imports: Vec<String>,
     certificates: usize,
     #[serde(rename = "bans")]
     ban_count: usize,
@@ -38,6 +41,8 @@ impl RestorePlan {
             .map(|secret| (secret.name.as_str(), secret))
             .collect();
 
+        let current_imports = Vec::from_iter(current.secrets.iter().filter_map(BackupSecret::import));
+
         let mut plan = Self::default();
         for secret in &backup.secrets {
             let is_removed_or_expired = secret.value.is_empty() || secret.expires_ms <= now_ms;
@@ -46,6 +51,14 @@ impl RestorePlan {
             }
 
             let existing = current_secrets.get(secret.name.as_str()).copied();
+            if let Some(removal) = existing.filter(|existing| existing.value.is_empty())
+                && let Some(import) = secret.import()
+            {
+                if !import.is_replaced_by(&current_imports) {
+                    plan.add_removed_import(&import, secret, removal);
+                }
+                continue;
+            }
             match secret.user_name() {
                 Some(user) => plan.add_user_if_different(user, secret, existing),
                 // A name that was released since, or has another owner, does not go back to its earlier account.
@@ -84,6 +97,22 @@ impl RestorePlan {
         self.secrets.push(secret.clone());
     }
 
+    /// Plans to restore an imported certificate in place of its removal. Nothing else can bring it back, while an
+    /// ordered one is removed only when it is revoked or unused.
+    fn add_removed_import(&mut self, import: &ImportedCertificate, secret: &BackupSecret, removal: &BackupSecret) {
+        if secret.name.starts_with(CERTIFICATE_PREFIX) {
+            self.certificates += 1;
+            self.removed_imports
+                .extend(import.names.first().map(|name| sanitize_line(name)));
+        }
+
+        // The entry must outlast the removal, or a peer that was offline would bring that back.
+        self.secrets.push(BackupSecret {
+            expires_ms: secret.expires_ms.max(removal.expires_ms),
+            ..secret.clone()
+        });
+    }
+
     /// Plans to restore a certificate or an account, if the cluster lacks it or has a version of lower precedence.
     fn add_secret_if_preferred(&mut self, secret: &BackupSecret, existing: Option<&BackupSecret>) {
         let is_backup_preferred = existing.is_none_or(|existing| existing.precedence < secret.precedence);
@@ -100,24 +129,28 @@ impl RestorePlan {
         self.secrets.is_empty() && self.bans.is_empty() && self.private_regions.is_empty()
     }
 
-    /// Returns true if the plan undoes no change of a user.
+    /// Returns true if the plan undoes no change of a user, and no removal of a certificate.
     pub(super) fn only_adds(&self) -> bool {
-        self.removed_users.is_empty() && self.changed_users.is_empty()
+        self.removed_users.is_empty() && self.changed_users.is_empty() && self.removed_imports.is_empty()
     }
 
     /// Describes the changes, in the style of a difference of the catalog.
     pub(super) fn describe(&self) -> String {
-        let users = [
+        let lists = [
             ("+ users", &self.added_users),
             (
                 "~ users whose password goes back to that of the backup",
                 &self.changed_users,
             ),
             ("! users who were removed, and can log in again", &self.removed_users),
+            (
+                "! certificates that were removed, and are served again",
+                &self.removed_imports,
+            ),
         ];
 
         let mut text = String::new();
-        for (change, names) in users {
+        for (change, names) in lists {
             if !names.is_empty() {
                 text += &format!("{change}: {}\n", names.join(", "));
             }
@@ -135,6 +168,10 @@ impl RestorePlan {
 }
 
 impl BackupSecret {
+    fn import(&self) -> Option<ImportedCertificate> {
+        ImportedCertificate::from_entry(&self.name, &self.value)
+    }
+
     /// Returns the name of the user; `None` if the entry has no password.
     pub(super) fn user_name(&self) -> Option<String> {
         let kind = self.name.strip_prefix(USER_PREFIX)?;

@@ -1,5 +1,6 @@
 //! `evenkeel certificates`: lists, adds, imports, checks, renews and revokes certificates.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -19,6 +20,7 @@ use crate::api::client::{
     report_progress, with_warnings,
 };
 use crate::api::operation::join_values;
+use crate::api::sites::ListSites;
 
 /// Maximum size of the file with the key of an account binding.
 const KEY_FILE_BYTES_MAX: usize = 4 * 1024;
@@ -46,7 +48,7 @@ enum CertificatesCommand {
     /// Give a certificate that you have bought to all peers, in place of an order
     Import(ImportCertificateArgs),
     /// Remove an imported certificate; its names in the catalog are ordered again
-    RemoveImport(OperationArgs<DeleteImport>),
+    RemoveImport(RemoveImportArgs),
     /// Remove a certificate from the catalog
     Remove(OperationArgs<DeleteCertificate>),
     /// Check whether a certificate can be ordered for a name; exits with 1 if not
@@ -69,6 +71,17 @@ struct ImportCertificateArgs {
     /// File with the private key (PEM), unless it is in the first file
     #[arg(value_name = "KEY_FILE")]
     key_file: Option<PathBuf>,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct RemoveImportArgs {
+    #[command(flatten)]
+    operation: DeleteImport,
+    /// Do not ask for confirmation if a site needs the certificate
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -194,7 +207,23 @@ async fn import(
     })
 }
 
-async fn remove_import(OperationArgs { operation, request }: &OperationArgs<DeleteImport>) -> Result<(), CliError> {
+async fn remove_import(args: &RemoveImportArgs) -> Result<(), CliError> {
+    let RemoveImportArgs {
+        operation,
+        yes,
+        request,
+    } = args;
+    if !yes {
+        let hosts = hosts_that_need_import(request, &operation.name.to_ascii_lowercase()).await?;
+        if !hosts.is_empty() {
+            report_progress(format_args!(
+                "HTTPS ends for {}, until a certificate is ordered or imported.",
+                join_values(&hosts)
+            ));
+            confirm(request, "Remove the certificate and its key?")?;
+        }
+    }
+
     let reply = request.api.call(operation).await?;
     request.print_reply(&reply, |response| {
         let names = join_values(&response.certificate.names);
@@ -203,6 +232,40 @@ async fn remove_import(OperationArgs { operation, request }: &OperationArgs<Dele
             format_warnings(&response.warnings)
         )
     })
+}
+
+/// Returns the hosts of sites for which the cluster has no other certificate than the import that lists `name`.
+async fn hosts_that_need_import(request: &RequestArgs, name: &str) -> Result<BTreeSet<String>, CliError> {
+    let mut others = request.api.call(&ListCertificates {}).await?.read()?.items;
+    // The latest import comes first, and is the one that is removed.
+    let is_meant = |other: &CertificateResponse| other.imported && other.names.iter().any(|listed| listed == name);
+    let Some(position) = others.iter().position(is_meant) else {
+        return Ok(BTreeSet::new());
+    };
+    let removed = others.remove(position);
+    // A file is only on the machine that responds.
+    others.retain(|other| other.file_of.is_none() && matches!(other.state.as_str(), "valid" | "expiring"));
+
+    let sites = request.api.call(&ListSites {}).await?.read()?.items;
+    let mut hosts = BTreeSet::new();
+    for host in sites.iter().flat_map(|site| &site.hosts) {
+        for listed in &removed.names {
+            // Either may be the wildcard; the other one is the name that clients ask for.
+            let asked = if covers(listed, host) { host } else { listed };
+            let is_served = covers(listed, asked) && (host == "*" || covers(host, asked));
+            let mut other_names = others.iter().flat_map(|other| &other.names);
+            if is_served && !other_names.any(|other| covers(other, asked)) {
+                hosts.insert(asked.clone());
+            }
+        }
+    }
+    Ok(hosts)
+}
+
+/// Returns true if `pattern` is this name, or the wildcard for it: `*.example.com` covers `shop.example.com`.
+fn covers(pattern: &str, name: &str) -> bool {
+    let parent = name.split_once('.').map(|(_, parent)| parent);
+    pattern == name || (parent.is_some() && pattern.strip_prefix("*.") == parent)
 }
 
 async fn replace_account(request: &RequestArgs) -> Result<(), CliError> {

@@ -208,7 +208,7 @@ fn find_certificate<'c>(
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct ListSites {}
+pub(crate) struct ListSites {}
 
 impl Operation for ListSites {
     const ROUTE: ApiRoute = ApiRoute::list(

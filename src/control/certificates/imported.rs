@@ -36,6 +36,22 @@ pub struct ImportedCertificate {
 }
 
 impl ImportedCertificate {
+    /// Reads the description in an entry of the shared table; `None`: the entry is of another kind, or was removed.
+    pub fn from_entry(name: &str, value: &str) -> Option<Self> {
+        if !name.starts_with(IMPORT_PREFIX) && !name.starts_with(IMPORT_STATUS_PREFIX) {
+            return None;
+        }
+        serde_json::from_str(value.lines().next()?).ok()
+    }
+
+    /// Returns true if the later imports among `others` serve all names of this certificate.
+    pub fn is_replaced_by(&self, others: &[Self]) -> bool {
+        let later = || others.iter().filter(|other| other.imported_ms > self.imported_ms);
+        self.names
+            .iter()
+            .all(|name| later().any(|other| other.names.contains(name)))
+    }
+
     /// Returns the period in which the certificate is valid.
     pub fn validity(&self) -> ValidityPeriod {
         let time = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);

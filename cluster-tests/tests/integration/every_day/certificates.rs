@@ -279,3 +279,41 @@ fn a_backup_restores_imported_certificates_but_not_removed_ones() {
     wait_until("the certificate", || seller.is_served(&new, "https", "kept.test"));
     assert!(!seller.is_served(&new, "https", "removed.test"));
 }
+
+#[test]
+fn the_removal_of_a_needed_certificate_asks_and_a_backup_undoes_it() {
+    let seller = Seller::new();
+    let folder = seller.folder.path().display().to_string();
+    let site = "[[site]]\nhost = 'www.mall.test'\nredirect = '/open'\n";
+    let settings = format!("{PORTS}{}{site}", listener("https", ""));
+    let peer = Peer::start_file(&settings, &[("RUNTIME_DIRECTORY", &folder)]);
+    peer.wait_for_first_commit();
+    let socket = format!("unix:{folder}/commands.sock");
+    let sudo = |line: &[&str]| evenkeel(line, &[("EVENKEEL_API", &socket)]);
+    let import = |names: &[&str]| output(&peer, &format!("certificates import {}", seller.issue(names)));
+    let is_served = || seller.is_served(&peer, "https", "www.mall.test");
+
+    import(&["mall.test", "*.mall.test"]);
+    import(&["old.test"]);
+    let file = format!("{folder}/backup");
+    assert!(sudo(&["backup", &file]).status.success());
+    import(&["old.test", "new.test"]);
+
+    let asked = run(&peer, "certificates remove-import mall.test");
+    assert!(
+        !asked.status.success() && asked.err.contains("HTTPS ends for www.mall.test,"),
+        "{asked:?}"
+    );
+    assert!(is_served());
+    output(&peer, "certificates remove-import mall.test --yes");
+    wait_until("the removal", || !is_served());
+
+    // The certificate that a later import has replaced stays away.
+    let restored = sudo(&["restore", &file, "--yes"]);
+    assert!(
+        restored.out.contains("served again: mall.test\n+ certificates: 1\n"),
+        "{restored:?}"
+    );
+    wait_until("the certificate", is_served);
+    assert!(sudo(&["restore", &file]).out.contains("No changes"));
+}
