@@ -232,7 +232,9 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
         mut warnings,
         ..
     } = api.call(&diff_request).await?.read_verbatim()?;
-    let put_catalog = catalog_with_text(&backup, current_catalog.level.is_some(), &mut warnings);
+    let put_catalog = PutCatalog {
+        body: CatalogRequest::new(backup.catalog.clone()).with_text(backup.source_text.clone()),
+    };
 
     let changes_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
     let changes_catalog = changes_text || !difference.is_empty();
@@ -283,20 +285,6 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     result["changed"] = true.into();
 
     print_restored(request, &backup, result, &unprinted_warnings).await
-}
-
-/// Returns the request that restores the catalog, and sets or removes its text. Adds a warning if the peer cannot take
-/// the text.
-fn catalog_with_text(backup: &Backup, peer_knows_text: bool, warnings: &mut Vec<String>) -> PutCatalog {
-    let mut body = CatalogRequest::new(backup.catalog.clone());
-    if peer_knows_text {
-        body = body.with_text(backup.source_text.clone());
-    } else if backup.source_text.is_some() {
-        warnings.push(format!(
-            "{TEXT_NOT_STORED}: the peer runs a version before 0.3; upgrade it, and restore again"
-        ));
-    }
-    PutCatalog { body }
 }
 
 /// Writes the catalog and returns the receipt. Prints the one warning that the preview cannot have.
