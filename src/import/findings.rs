@@ -294,6 +294,12 @@ impl ImportReport {
         }
     }
 
+    pub(crate) fn has_finding(&self, directive: &Directive) -> bool {
+        let name = Some(DirectiveName::new(&directive.name, &directive.place));
+        let first = self.findings.range((name.clone(), String::new())..).next();
+        first.is_some_and(|((found, _), _)| *found == name)
+    }
+
     /// Reports that the current requests are refused because of a directive.
     pub(crate) fn close(&mut self, directive: &Directive, message: impl Into<String>) -> Closed {
         let mut note = Note::unsupported(directive, message)
@@ -314,6 +320,7 @@ impl ImportReport {
     }
 
     /// Returns the findings, the unsupported ones first, and the verdict on each of these directives and their children.
+    /// A directive that was neither used nor dismissed must have its finding from `DirectiveTable::report_unread`.
     pub(crate) fn finish(
         self,
         directives: &[Directive],

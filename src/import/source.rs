@@ -42,6 +42,8 @@ pub(crate) struct Directive {
     pub(crate) place: SourceLine,
     /// True once the translation has used the directive.
     pub(crate) is_used: Cell<bool>,
+    /// True once the translation has found a reason not to use the directive.
+    pub(crate) is_dismissed: Cell<bool>,
 }
 
 impl Directive {
@@ -59,6 +61,7 @@ impl Directive {
             is_block: false,
             place,
             is_used: Cell::new(false),
+            is_dismissed: Cell::new(false),
         }
     }
 
@@ -97,6 +100,12 @@ impl Directive {
     pub(crate) fn used(&self) -> &Self {
         self.is_used.set(true);
         self
+    }
+
+    /// Records that the directive and all inside it need no translation: they have no effect in the original, or their
+    /// requests are refused.
+    pub(crate) fn dismiss(&self) {
+        self.is_dismissed.set(true);
     }
 
     /// Returns the directives of this name in the block, and marks them as used.

@@ -188,7 +188,8 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             .lines
             .iter()
             .any(|line| line.name.starts_with("http-re") || line.name == "redirect" || line.name.starts_with("stats "));
-        if has_http_rules && !self.is_http && backend.get("mode").is_some_and(|mode| mode.arg(0) == "http") {
+        let is_http_backend = backend.get("mode").is_some_and(|mode| mode.arg(0) == "http");
+        if has_http_rules && !self.is_http && is_http_backend {
             return vec![Rule::closed(
                 line,
                 self.close(

@@ -96,6 +96,7 @@ pub(crate) fn translate(
     }
 
     report_defaults(&for_http, report);
+    report_unread(&sections, &blocks, report);
     Ok(blocks)
 }
 
@@ -175,6 +176,23 @@ fn report_other_sections(context: &mut HaproxyContext<'_, '_>) {
             context.report.add(Note::different(line, message));
         }
     }
+}
+
+/// Reports the lines that were not looked at, in the sections that get requests and in all defaults.
+fn report_unread(sections: &[ProxySection<'_>], blocks: &[Directive], report: &mut ImportReport) {
+    let mut serving = Vec::new();
+    for section in sections {
+        if section.block.is_used.get() && !section.block.is_dismissed.get() {
+            serving.push(section.block);
+        } else {
+            for line in &section.lines {
+                line.dismiss();
+            }
+        }
+    }
+
+    let defaults = blocks.iter().filter(|block| block.name == "defaults");
+    section::DIRECTIVES.report_unread(serving.into_iter().chain(defaults), report);
 }
 
 fn report_defaults(for_http: &[&Frontend<'_>], report: &mut ImportReport) {

@@ -81,6 +81,10 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             rules.extend(self.connection_rules(section, &section.all(stage))?);
         }
         if !self.is_http {
+            // HAProxy ignores these rules in mode tcp. Without that line, the mode may be in another file.
+            if section.get("mode").is_some_and(|mode| mode.arg(0) == "tcp") {
+                section.dismiss(&["http-request", "redirect", "stats"]);
+            }
             return Ok(rules);
         }
 
@@ -113,6 +117,8 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         }
 
         if let Some(stats) = section.family("stats").first() {
+            // The other lines concern a page that no longer exists.
+            section.dismiss(&["stats"]);
             let path = section
                 .get("stats uri")
                 .map_or("/haproxy", |uri| uri.arg(0))

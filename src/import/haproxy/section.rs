@@ -7,7 +7,7 @@ use crate::directive_table::DirectiveTable;
 use crate::findings::{Closed, ImportReport};
 use crate::source::Directive;
 
-const DIRECTIVES: DirectiveTable = DirectiveTable(include_str!("directives.txt"));
+pub(super) const DIRECTIVES: DirectiveTable = DirectiveTable(include_str!("directives.txt"));
 
 pub(super) struct ProxySection<'d> {
     pub(super) block: &'d Directive,
@@ -47,7 +47,7 @@ impl<'d> ProxySection<'d> {
         self.block.used();
         let mut result = Ok(());
         for line in self.lines.iter().filter(|line| line.arg(0) != SWITCHED_OFF) {
-            result = result.and(DIRECTIVES.find(&line.name.replace(' ', "+")).report(line, report));
+            result = result.and(DIRECTIVES.find(&line.name).report(line, report));
         }
         result
     }
@@ -67,6 +67,13 @@ impl<'d> ProxySection<'d> {
             .copied()
             .filter(|line| line.name.split(' ').next() == Some(keyword))
             .collect()
+    }
+
+    /// Dismisses the lines with one of these keywords.
+    pub(super) fn dismiss(&self, keywords: &[&str]) {
+        for line in keywords.iter().flat_map(|keyword| self.family(keyword)) {
+            line.dismiss();
+        }
     }
 
     /// Returns the line that is in effect.

@@ -145,6 +145,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
         }
 
+        for (key, detail) in [("login", "auth_basic_user_file"), ("check", "auth_request_set")] {
+            if !keys.has(key) {
+                scope.dismiss(&[detail]);
+            }
+        }
+
         let mut needs_user = when.clone();
         if let Some(satisfy) = scope
             .get("satisfy")

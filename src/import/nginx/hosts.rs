@@ -251,6 +251,7 @@ impl<'d> VirtualHosts<'d> {
     ) {
         let host = &self.hosts[position];
         if host.listeners.is_empty() {
+            host.scope.block.dismiss();
             return;
         }
         context.report.requests = self.requests_of(position);
@@ -306,6 +307,9 @@ impl<'d> VirtualHosts<'d> {
             }
         }
 
+        if !host.listeners.iter().any(|&listener| self.has_tls[listener]) {
+            host.scope.dismiss(&listeners::HANDSHAKE_GUARDS);
+        }
         for &listener in host.listeners.iter().filter(|&&listener| self.has_tls[listener]) {
             listeners::check_client_certificates(&host.scope, &self.scopes_of(listener), context)?;
         }

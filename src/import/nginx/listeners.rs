@@ -13,6 +13,9 @@ use crate::output::{
 };
 use crate::source::Directive;
 
+/// The directives that restrict TLS handshakes, and have no effect without TLS.
+pub(super) const HANDSHAKE_GUARDS: [&str; 3] = ["ssl_verify_client", "ssl_client_certificate", "ssl_reject_handshake"];
+
 /// A listener with the servers that have it.
 pub(super) struct SharedListener<'d> {
     pub(super) name: String,
@@ -279,7 +282,10 @@ pub(super) fn check_client_certificates(
             context.report.add(Note::of_client_certificates(verify));
             Ok(())
         }
-        _ => Ok(()),
+        _ => {
+            scope.dismiss(&["ssl_client_certificate"]);
+            Ok(())
+        }
     }
 }
 
@@ -309,8 +315,8 @@ pub(super) fn add_trust_keys(
             }
         }
 
-        let is_same_source =
-            scope.value("real_ip_header") == Some("X-Forwarded-For") && scope.value("real_ip_recursive") == Some("on");
+        let source = ["real_ip_header", "real_ip_recursive"].map(|name| scope.value(name));
+        let is_same_source = source == [Some("X-Forwarded-For"), Some("on")];
         if !is_same_source && let Some(directive) = scope.get("set_real_ip_from") {
             let message = "The client is the last untrusted address in X-Forwarded-For. So proxies must send that header, \
                            and every client in these ranges can claim another address.";

@@ -4,6 +4,7 @@
 //! the locations inside it. Unless an exact location or an expression has matched there, or the prefix has `^~`, it
 //! tries the expressions of this level in their order. If none matches, the prefix wins.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::rc::Rc;
 
@@ -35,6 +36,8 @@ pub(super) struct Location<'d> {
     /// The paths that it matches, without regard to other locations.
     pub(super) paths: When,
     pub(super) scope: Rc<BlockScope<'d>>,
+    /// True once its rules were made.
+    pub(super) is_visited: Cell<bool>,
     children: Vec<Location<'d>>,
 }
 
@@ -54,6 +57,7 @@ impl<'d> Location<'d> {
             text: String::new(),
             paths: When::default(),
             scope: Rc::clone(scope),
+            is_visited: Cell::new(false),
             children: Self::read_children(scope, report)?,
         })
     }
@@ -76,6 +80,7 @@ impl<'d> Location<'d> {
                 text,
                 paths,
                 scope,
+                is_visited: Cell::new(false),
             });
         }
         Ok(children)
@@ -107,6 +112,23 @@ impl<'d> Location<'d> {
             .iter()
             .flat_map(|child| [vec![child], child.descendants()]);
         with_descendants.flatten().collect()
+    }
+
+    /// Dismisses the directives of the locations that get no request, such as internal ones to which nothing leads.
+    pub(super) fn dismiss_unvisited(&self) {
+        if !self.is_visited.get() {
+            self.scope.dismiss_access_and_forwarding();
+        }
+
+        for child in &self.children {
+            child.dismiss_unvisited();
+            if !child.is_visited.get() {
+                let directives = child.scope.block.children.iter();
+                for directive in directives.filter(|directive| directive.name != "location") {
+                    directive.dismiss();
+                }
+            }
+        }
     }
 
     /// Returns the prefixes of this level, the longest first.

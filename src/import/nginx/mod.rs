@@ -103,6 +103,7 @@ pub(crate) fn translate(
     }
 
     drop(main_scope);
+    scope::DIRECTIVES.report_unread([&main].into_iter(), report);
     Ok(vec![main])
 }
 

@@ -87,7 +87,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             then.set("check", check);
         }
         if pass.name == "proxy_pass" {
+            scope.dismiss(&["grpc_set_header"]);
             self.add_cache(visit, &mut then);
+        } else {
+            scope.dismiss(&["proxy_set_header"]);
+        }
+        if !then.has("cache") {
+            scope.dismiss_cache();
         }
         self.add_cookie_flags(visit, &mut then);
         self.add_fallback(visit, &mut then);

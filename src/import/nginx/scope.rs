@@ -9,7 +9,7 @@ use crate::directive_table::DirectiveTable;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::source::Directive;
 
-const DIRECTIVES: DirectiveTable = DirectiveTable(include_str!("directives.txt"));
+pub(super) const DIRECTIVES: DirectiveTable = DirectiveTable(include_str!("directives.txt"));
 
 /// The directives for which `off` says that there is nothing to translate.
 const OFF_BY_DEFAULT: [&str; 9] = [
@@ -25,6 +25,31 @@ const OFF_BY_DEFAULT: [&str; 9] = [
 ];
 /// The same for `on`.
 const ON_BY_DEFAULT: [&str; 3] = ["merge_slashes", "proxy_pass_request_headers", "proxy_pass_request_body"];
+
+/// The directives of the phases between the script and the content.
+const ACCESS_DIRECTIVES: [&str; 11] = [
+    "allow",
+    "deny",
+    "satisfy",
+    "limit_req",
+    "limit_conn",
+    "auth_basic",
+    "auth_basic_user_file",
+    "auth_request",
+    "set_real_ip_from",
+    "real_ip_header",
+    "real_ip_recursive",
+];
+/// The directives that set the headers for nodes.
+const HEADER_DIRECTIVES: [&str; 3] = ["proxy_set_header", "grpc_set_header", "auth_request_set"];
+const CACHE_DIRECTIVES: [&str; 6] = [
+    "proxy_cache",
+    "proxy_cache_valid",
+    "proxy_cache_use_stale",
+    "proxy_cache_key",
+    "proxy_cache_bypass",
+    "proxy_no_cache",
+];
 
 pub(super) struct BlockScope<'d> {
     pub(super) block: &'d Directive,
@@ -58,6 +83,9 @@ impl<'d> BlockScope<'d> {
         if !names.iter().any(|name| self.by_name.contains_key(name)) {
             return self.parent.as_ref().map(|parent| parent.all(names)).unwrap_or_default();
         }
+        if let Some(parent) = &self.parent {
+            parent.dismiss(names);
+        }
 
         let own = self
             .block
@@ -81,6 +109,33 @@ impl<'d> BlockScope<'d> {
             directives.extend(self.all(names));
         }
         directives
+    }
+
+    /// Records that the directives with these names, here and in all outer blocks, have no effect on this block.
+    pub(super) fn dismiss(&self, names: &[&str]) {
+        for directive in names.iter().filter_map(|name| self.by_name.get(name)).flatten() {
+            directive.dismiss();
+        }
+        if let Some(parent) = &self.parent {
+            parent.dismiss(names);
+        }
+    }
+
+    /// Records that no response of this block is stored.
+    pub(super) fn dismiss_cache(&self) {
+        self.dismiss(&CACHE_DIRECTIVES);
+    }
+
+    /// Records that no request of this block goes to a node.
+    pub(super) fn dismiss_forwarding(&self) {
+        self.dismiss(&HEADER_DIRECTIVES);
+        self.dismiss_cache();
+    }
+
+    /// Records that all requests of this block have their response before any access rule could admit them.
+    pub(super) fn dismiss_access_and_forwarding(&self) {
+        self.dismiss(&ACCESS_DIRECTIVES);
+        self.dismiss_forwarding();
     }
 
     /// Returns the block from which this one has a directive.

@@ -59,7 +59,10 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 "return" => self.return_rules(directive, visit, regex),
                 "rewrite" => self.rewrite_rules(directive, visit, &script[position + 1..]),
                 _ if block.name == "if" => Err(self.close(directive, "A break inside an if cannot be translated.")),
-                _ => break,
+                _ => {
+                    dismiss_all(&script[position + 1..]);
+                    break;
+                }
             };
             result
                 .rules
@@ -70,6 +73,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 .last()
                 .is_some_and(|rule| rule.is_final() && rule.when.is_always());
             if result.has_ended {
+                dismiss_all(&script[position + 1..]);
                 break;
             }
         }
@@ -120,9 +124,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 let note = Note::unsupported(block, "Routes have no such condition, so the block is left out.");
                 self.note(note.response_header("*"));
             }
+            block.dismiss();
             return Ok(Vec::new());
         };
         if condition.when.is_never() {
+            block.dismiss();
             return Ok(Vec::new());
         }
         self.check_inexact_condition(block, &condition)?;
@@ -435,6 +441,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 "The new path may belong to several locations. Write a route for each.",
             )),
         }
+    }
+}
+
+fn dismiss_all(unreached: &[&Directive]) {
+    for directive in unreached {
+        directive.dismiss();
     }
 }
 

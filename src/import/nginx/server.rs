@@ -149,15 +149,15 @@ pub(super) fn translate<'d>(
     translator.context.report.set_paths(&When::default());
     let script = translator.run_script(&mut visit);
     let mut rules = script.rules;
-    if script.has_ended {
-        return Ok(rules);
+    if !script.has_ended {
+        for entry in root.entries().iter().filter(|entry| !entry.when.is_never()) {
+            translator.context.report.set_paths(&entry.when);
+            let own = translator.entry_rules(entry, &visit);
+            rules.extend(own.into_iter().map(|rule| rule.only(&entry.when)));
+        }
     }
 
-    for entry in root.entries().iter().filter(|entry| !entry.when.is_never()) {
-        translator.context.report.set_paths(&entry.when);
-        let own = translator.entry_rules(entry, &visit);
-        rules.extend(own.into_iter().map(|rule| rule.only(&entry.when)));
-    }
+    root.dismiss_unvisited();
     Ok(rules)
 }
 
@@ -210,6 +210,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             )];
         }
 
+        to.scope.dismiss(&["internal"]);
         self.location_rules(LocationVisit {
             location: to,
             scope: Rc::clone(&to.scope),
@@ -223,6 +224,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Returns the rules for all requests of a location. The last one is final, and has no conditions.
     fn location_rules(&mut self, mut visit: LocationVisit<'s, 'd>) -> Vec<Rule> {
         let block = visit.scope.block;
+        visit.location.is_visited.set(true);
         self.visits += 1;
         if self.visits > VISITS_MAX {
             return vec![Rule::closed(
@@ -242,7 +244,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         let script = self.run_script(&mut visit);
         let mut rules = script.rules;
-        if !script.has_ended {
+        if script.has_ended {
+            visit.scope.dismiss_access_and_forwarding();
+        } else {
             // The settings of the last matching `if` apply.
             for (when, scope) in script.variants.into_iter().rev() {
                 let own = self.content_rules(&LocationVisit { scope, ..visit.clone() });
@@ -260,12 +264,16 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let block = visit.scope.block;
         let rules = self.access_rules(&mut visit).and_then(|access| {
             if access.refuses_all() {
+                visit.scope.dismiss_access_and_forwarding();
                 return Ok(access.rules);
             }
 
             let pass = ["proxy_pass", "grpc_pass"]
                 .iter()
                 .find_map(|name| visit.scope.own(name).or(visit.location.scope.own(name)));
+            if pass.is_none() {
+                visit.scope.dismiss_forwarding();
+            }
             let content = match pass {
                 None if visit.scope.own("stub_status").is_some() => vec![Rule::refusal(block, 404)],
                 Some(pass) => vec![self.proxy_rule(&visit, pass, access.check.as_ref())?],

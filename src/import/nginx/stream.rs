@@ -15,6 +15,7 @@ const IDLE_TIME: Duration = Duration::from_secs(10 * 60);
 
 pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     let blocks: Vec<&Directive> = context.scope.block.children_named("server").collect();
+    let mut served = Vec::new();
     for listener in listeners::collect(&blocks, context) {
         context.report.requests = RequestGroup::of_port(listener.address.port());
         let block = blocks[listener.default_server()];
@@ -31,6 +32,14 @@ pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
                 .output
                 .add_routes(&listener.name, rules, &when, false, context.report);
             context.output.add_listener(&listener.name, listener.address, keys);
+            served.push(block);
+        }
+    }
+
+    // Each of the others has a finding, and no listener.
+    for block in blocks {
+        if !served.iter().any(|server| std::ptr::eq(*server, block)) {
+            block.dismiss();
         }
     }
 }
@@ -74,6 +83,8 @@ fn translate_server(
     if listeners::has_tls(listener, &[scope]) {
         listeners::check_client_certificates(scope, &[scope], context)?;
         keys.set("tls", listeners::tls_keys(&[scope], scope, context));
+    } else {
+        scope.dismiss(&listeners::HANDSHAKE_GUARDS);
     }
     Ok((keys, rules))
 }

@@ -53,6 +53,7 @@ impl Rule {
 
     /// Creates the rule for a block that could not be translated.
     pub(crate) fn closed(directive: &Directive, _: Closed) -> Self {
+        directive.dismiss();
         Self::refusal(directive, Closed::STATUS)
     }
 

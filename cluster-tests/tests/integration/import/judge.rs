@@ -247,6 +247,22 @@ fn write_files(folder: &Path, authority: &Authority) {
         .expect("can rename the certificate");
 }
 
+/// Imports a configuration without running it. Returns true if that succeeds, and the verdict on its first directive
+/// with this name.
+pub(super) fn verdict_on(text: &str, directive: &str) -> (bool, String) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (report, ..) = import(folder.path(), text);
+
+    let mut entries = report["directives"].as_array().expect("a list").iter();
+    let entry = entries
+        .find(|entry| entry["directive"] == directive)
+        .expect("the file has the directive");
+    (
+        report["ok"] == true,
+        entry["verdict"].as_str().expect("a verdict").to_owned(),
+    )
+}
+
 /// Returns the report, the catalog and the settings.
 fn import(folder: &Path, text: &str) -> (Value, String, String) {
     let [file, output] = ["original", "imported"].map(|name| folder.join(name).display().to_string());

@@ -7,3 +7,4 @@ mod findings;
 mod judge;
 mod location_trees;
 mod own_files;
+mod unread;
