@@ -42,6 +42,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             return;
         };
 
+        // nginx stores a response only while it buffers it.
+        if scope.value("proxy_buffering") == Some("off") {
+            return;
+        }
+
         if let Some(obstacle) = find_own_rule(visit, cache) {
             let message = "The cache stays off, because it has no such rule. Requests with a cookie or Authorization \
                            share only responses that are marked as public. If that is enough, add cache = true.";

@@ -366,6 +366,7 @@ fn a_cache_is_translated_unless_nginx_keeps_pages_apart_by_a_rule_of_its_own() {
             r#"cache = { default = "10m", stale = "1d" }"#,
         ),
         ("proxy_cache off;", ""),
+        ("proxy_cache_valid 1m; proxy_buffering off;", ""),
         ("proxy_cache_key $request_uri$http_x_tenant;", ""),
         ("proxy_no_cache $arg_preview;", ""),
         ("proxy_no_cache 1;", ""),

@@ -177,6 +177,12 @@ impl Judge {
         self.send(probe, &self.peer_addresses)["status"].clone()
     }
 
+    /// Returns one part of the exchange, such as `status`, with the original and with Evenkeel.
+    pub(super) fn both(&self, probe: &Probe, part: &str) -> [String; 2] {
+        let outcomes = [&self.original_addresses, &self.peer_addresses].map(|addresses| self.send(probe, addresses));
+        outcomes.map(|mut outcome| outcome.remove(part).unwrap_or_default())
+    }
+
     fn send(&self, probe: &Probe, addresses: &BTreeMap<u16, SocketAddr>) -> Outcome {
         for node in &self.nodes {
             node.forget();

@@ -6,5 +6,6 @@ mod command;
 mod findings;
 mod judge;
 mod location_trees;
+mod never_more_open;
 mod own_files;
 mod unread;
