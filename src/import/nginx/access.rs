@@ -90,11 +90,17 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
         }
 
-        let Some(except) = visit.location.scope.own("limit_except") else {
-            self.add_guards(&mut access, visit, &When::default())?;
-            return Ok(access);
-        };
+        self.add_guards(&mut access, visit)?;
+        Ok(access)
+    }
 
+    /// Returns the rules for the methods that `limit_except` does not list. nginx handles them with the settings of that
+    /// block, which inherits neither the script of the location nor its `try_files`.
+    pub(super) fn other_method_rules(
+        &mut self,
+        except: &'d Directive,
+        visit: &LocationVisit<'s, 'd>,
+    ) -> Result<Vec<Rule>, Closed> {
         if let Some(pass) = except.children_named("proxy_pass").next() {
             return Err(self.close(pass, "Write a route for the other methods."));
         }
@@ -104,22 +110,18 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             methods.push("HEAD".to_owned());
         }
         let listed = When::methods(&methods).ok_or_else(|| self.close(except, "A method is not valid."))?;
-        self.add_guards(&mut access, visit, &listed)?;
 
         let mut other = visit.clone();
         other.scope = BlockScope::enter(Some(&visit.scope), except, self.context.report);
         other.scope.closed.map_or(Ok(()), Err)?;
-        self.add_guards(&mut access, &mut other, &listed.negated())?;
-        Ok(access)
+
+        let others = listed.negated();
+        let rules = self.content_rules(&other);
+        Ok(rules.into_iter().map(|rule| rule.only(&others)).collect())
     }
 
-    /// Adds the rules for addresses and users, for the requests in `when`.
-    fn add_guards(
-        &mut self,
-        access: &mut Access,
-        visit: &mut LocationVisit<'s, 'd>,
-        when: &When,
-    ) -> Result<(), Closed> {
+    /// Adds the rules for addresses and users.
+    fn add_guards(&mut self, access: &mut Access, visit: &mut LocationVisit<'s, 'd>) -> Result<(), Closed> {
         let scope = Rc::clone(&visit.scope);
         let list = scope.all(&["allow", "deny"]);
         let denied = clients_with(&list, "deny", self.context.report)?;
@@ -151,7 +153,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
         }
 
-        let mut needs_user = when.clone();
+        let mut needs_user = When::default();
         if let Some(satisfy) = scope
             .get("satisfy")
             .filter(|satisfy| satisfy.arg(0) == "any" && !keys.is_empty())
@@ -163,7 +165,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         } else if !denied.is_never()
             && let Some(first) = list.first()
         {
-            let mut refusal = Rule::refusal(first, 403).only(&denied).only(when);
+            let mut refusal = Rule::refusal(first, 403).only(&denied);
             self.add_response_keys(visit, &mut refusal.then);
             access.rules.push(refusal);
         }

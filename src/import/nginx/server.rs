@@ -242,8 +242,16 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             return self.content_rules(&visit);
         }
 
+        let mut rules = Vec::new();
+        if let Some(except) = visit.scope.own("limit_except") {
+            match self.other_method_rules(except, &visit) {
+                Ok(for_others) => rules = for_others,
+                Err(closed) => return vec![Rule::closed(block, closed)],
+            }
+        }
+
         let script = self.run_script(&mut visit);
-        let mut rules = script.rules;
+        rules.extend(script.rules);
         if script.has_ended {
             visit.scope.dismiss_access_and_forwarding();
         } else {

@@ -26,3 +26,33 @@ fn responses_that_nginx_does_not_buffer_are_not_stored() {
         assert_eq!(judge.both(&get(target), "node"), [second_node; 2], "{target}");
     }
 }
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn limit_except_comes_before_the_script_of_its_location() {
+    let judge = start_nginx(
+        "",
+        "location / { proxy_pass http://NODE_B; }
+         location /old/ { limit_except GET { deny all; } rewrite ^/old/(.*)$ /new/$1 last; }
+         location /fixed { limit_except GET POST { deny all; } return 204; }
+         location /local/ {
+           limit_except GET { allow 127.0.0.0/8; deny all; }
+           rewrite ^/local/(.*)$ /new/$1 last;
+           proxy_pass http://NODE_A;
+         }",
+    );
+    assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+
+    for (method, target, status, node) in [
+        ("GET", "/old/a", "200", "B"),
+        ("DELETE", "/old/a", "403", ""),
+        ("POST", "/fixed", "204", ""),
+        ("OPTIONS", "/fixed", "403", ""),
+        ("GET", "/local/a", "200", "B"),
+        ("DELETE", "/local/a", "200", "A"),
+    ] {
+        let probe = Probe { method, ..get(target) };
+        assert_eq!(judge.both(&probe, "status"), [status; 2], "{probe:?}");
+        assert_eq!(judge.both(&probe, "node"), [node; 2], "{probe:?}");
+    }
+}
