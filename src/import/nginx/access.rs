@@ -30,8 +30,6 @@ const HEADERS_OF_CHECKS: [(&str, &[&str]); 11] = [
 ];
 /// The headers that say nothing about the request that is checked.
 const OTHER_HEADERS_OF_CHECKS: [&str; 4] = ["host", "connection", "upgrade", "content-length"];
-/// The values of `real_ip_header` whose senders also name the client in `X-Forwarded-For`, or in a PROXY header.
-const CLIENT_SOURCES: [&str; 3] = ["x-forwarded-for", "proxy_protocol", "cf-connecting-ip"];
 
 /// The access rules of a location.
 #[derive(Default)]
@@ -126,14 +124,10 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let list = scope.all(&["allow", "deny"]);
         let denied = clients_with(&list, "deny", self.context.report)?;
 
-        let source = scope
-            .value("real_ip_header")
-            .unwrap_or("X-Real-IP")
-            .to_ascii_lowercase();
-        let has_other_source = scope.get("set_real_ip_from").is_some() && !CLIENT_SOURCES.contains(&source.as_str());
-        if has_other_source && let Some(entry) = list.iter().find(|entry| entry.arg(0) != "all") {
-            let message = "Evenkeel reads the client from X-Forwarded-For, which your proxy may pass on unchecked. Let it set \
-                           that header, and name it in real_ip_header.";
+        self.report_proxies_of_location(&scope);
+        if let Some(entry) = list.iter().find(|entry| entry.arg(0) != "all")
+            && let Some(message) = self.find_client_mismatch(&scope)
+        {
             return Err(self.close(entry, message));
         }
 

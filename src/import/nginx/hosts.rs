@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use evenkeel_core::route::matches_pattern;
 
+use super::client_address::ListenerTrust;
 use super::listeners::{self, SharedListener};
 use super::scope::BlockScope;
 use super::{NginxContext, defaults, server};
@@ -91,6 +92,8 @@ struct VirtualHosts<'d> {
     listeners: Vec<SharedListener<'d>>,
     /// True for each listener with TLS.
     has_tls: Vec<bool>,
+    /// The proxies of each listener.
+    trust: Vec<ListenerTrust>,
     hosts: Vec<VirtualHost<'d>>,
 }
 
@@ -99,6 +102,7 @@ pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     let mut all = VirtualHosts {
         listeners: listeners::collect(&blocks, context),
         has_tls: Vec::new(),
+        trust: Vec::new(),
         hosts: Vec::new(),
     };
 
@@ -236,10 +240,13 @@ impl<'d> VirtualHosts<'d> {
         for (position, listener) in self.listeners.iter().enumerate() {
             context.report.requests = RequestGroup::of_port(listener.address.port());
             let scopes = self.scopes_of(position);
-            listeners::add_http_listener(listener, &scopes, &self.hosts[listener.default_server()].scope, context);
+            let default = &self.hosts[listener.default_server()].scope;
+            let trust = ListenerTrust::new(listener, &scopes, context);
+            listeners::add_http_listener(listener, &scopes, default, &trust, context);
 
             let has_tls = listeners::has_tls(listener, &scopes);
             self.has_tls.push(has_tls);
+            self.trust.push(trust);
         }
     }
 
@@ -265,6 +272,7 @@ impl<'d> VirtualHosts<'d> {
                 name: host.names.first().map(|name| name.pattern.clone()),
                 listeners: ports.collect(),
                 has_plain_listener: host.listeners.iter().any(|&own| !self.has_tls[own]),
+                trust: host.listeners.iter().map(|&own| self.trust[own].clone()).collect(),
             };
             server::translate(&host.scope, &facts, context)
         });

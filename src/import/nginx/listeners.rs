@@ -5,11 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::NginxContext;
+use super::client_address::ListenerTrust;
 use super::scope::BlockScope;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{
-    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, is_hidden_by,
-    joined_address, parse_listen_address, set_default_certificate,
+    IDLE_TIME_MAX, RESPONSE_TIME_MAX, TomlTable, Value, is_hidden_by, joined_address, parse_listen_address,
+    set_default_certificate,
 };
 use crate::source::Directive;
 
@@ -289,65 +290,16 @@ pub(super) fn check_client_certificates(
     }
 }
 
-/// Adds the keys that say which senders may name the client.
-pub(super) fn add_trust_keys(
-    keys: &mut TomlTable,
-    listener: &SharedListener<'_>,
-    scopes: &[&BlockScope<'_>],
-    context: &mut NginxContext<'_, '_>,
-) {
-    let mut ranges: Vec<String> = Vec::new();
-    for scope in scopes {
-        for directive in scope.all(&["set_real_ip_from"]) {
-            if directive.arg(0).parse::<evenkeel_core::model::Cidr>().is_err() {
-                context.report.add(Note::unsupported(
-                    directive,
-                    "Only IP addresses can be in trusted_proxies.",
-                ));
-            } else if !ranges.contains(&directive.args[0]) {
-                ranges.push(directive.args[0].clone());
-            }
-            if scopes.iter().any(|other| other.get("set_real_ip_from").is_none()) {
-                context.report.add(Note::different(
-                    directive,
-                    "These proxies are trusted by all servers of the port.",
-                ));
-            }
-        }
-
-        let source = ["real_ip_header", "real_ip_recursive"].map(|name| scope.value(name));
-        let is_same_source = source == [Some("X-Forwarded-For"), Some("on")];
-        if !is_same_source && let Some(directive) = scope.get("set_real_ip_from") {
-            let message = "The client is the last untrusted address in X-Forwarded-For. So proxies must send that header, \
-                           and every client in these ranges can claim another address.";
-            context.report.add(Note::different(
-                scope.get("real_ip_header").unwrap_or(directive),
-                message,
-            ));
-        }
-    }
-
-    if listener.has_flag("proxy_protocol") {
-        keys.set("proxy_protocol", true);
-        if ranges.is_empty() {
-            ranges = PRIVATE_RANGES.map(str::to_owned).to_vec();
-            context.report.add(Note::of_default(PRIVATE_RANGES_MESSAGE));
-        }
-    }
-    if !ranges.is_empty() {
-        keys.set("trusted_proxies", ranges);
-    }
-}
-
 /// Adds an HTTP listener to the output. `scopes` are its servers, and `default` is the one for unknown hosts.
 pub(super) fn add_http_listener(
     listener: &SharedListener<'_>,
     scopes: &[&BlockScope<'_>],
     default: &BlockScope<'_>,
+    trust: &ListenerTrust,
     context: &mut NginxContext<'_, '_>,
 ) {
     let mut keys = TomlTable::with_key("buffer_responses", true);
-    add_trust_keys(&mut keys, listener, scopes, context);
+    trust.write_keys(&mut keys);
 
     if let Some(time) = default.time("keepalive_timeout") {
         keys.set("keep_alive_timeout", Value::time(time, RESPONSE_TIME_MAX));

@@ -6,6 +6,7 @@
 
 mod access;
 mod cache;
+mod client_address;
 mod conditions;
 mod defaults;
 mod files;

@@ -300,6 +300,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 continue;
             }
 
+            // The node may have access rules of its own for this address.
+            if variable == "remote_addr"
+                && let Some(message) = self.find_other_proxies(&visit.scope)
+            {
+                self.note(Note::unsupported(header, message).request_header(name));
+            }
+
             match value.to_template(None) {
                 Ok(template) if template.is_empty() && HeaderChanges::can_remove(name) => changes.remove(name),
                 Ok(template) if !is_claim_about_origin(&template) && HeaderChanges::accepts(name, &template) => {

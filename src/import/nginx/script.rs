@@ -104,6 +104,16 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let condition = condition
             .filter(|condition| visit.path == PathChange::None || !condition.when.uses(&["path", "path_regex"]));
 
+        let tests_client = condition
+            .as_ref()
+            .is_some_and(|condition| condition.when.uses(&["client"]));
+        let client_mismatch = if tests_client {
+            self.find_client_mismatch(&visit.scope)
+        } else {
+            None
+        };
+        let condition = condition.filter(|_| client_mismatch.is_none());
+
         let mut inner = visit.clone();
         for set in block.children_named("set") {
             self.check_set(set)?;
@@ -118,7 +128,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             {
                 let message =
                     "Routes have no such condition, and it may restrict access. Write a route that does its job.";
-                return Err(self.close(block, message));
+                return Err(self.close(block, client_mismatch.unwrap_or(message)));
             }
             if block.children.iter().any(|child| child.name != "set") {
                 let note = Note::unsupported(block, "Routes have no such condition, so the block is left out.");

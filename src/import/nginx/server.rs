@@ -5,6 +5,7 @@ use std::rc::Rc;
 use evenkeel_core::model::PathRegex;
 
 use super::NginxContext;
+use super::client_address::ListenerTrust;
 use super::locations::{Location, LocationEntry, LocationKind};
 use super::scope::{BlockScope, parse_size};
 use super::variables::SetVariables;
@@ -26,6 +27,8 @@ pub(super) struct ServerFacts {
     /// Its ports, each with the name of its listener.
     pub(super) listeners: Vec<(u16, String)>,
     pub(super) has_plain_listener: bool,
+    /// The proxies of each of its listeners.
+    pub(super) trust: Vec<ListenerTrust>,
 }
 
 /// The way in which the path has changed since the request arrived.

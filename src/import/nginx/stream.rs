@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::NginxContext;
+use super::client_address::ListenerTrust;
 use super::listeners::{self, SharedListener};
 use super::scope::BlockScope;
 use super::upstream::UpstreamPool;
@@ -62,6 +63,13 @@ fn translate_server(
 
     let mut rules = Vec::new();
     let list = scope.all(&["allow", "deny"]);
+    let trust = ListenerTrust::new(listener, &[scope], context);
+    if let Some(entry) = list.iter().find(|entry| entry.arg(0) != "all")
+        && let Some(message) = trust.find_mismatch(scope)
+    {
+        return Err(context.report.close(entry, message));
+    }
+
     let denied = super::access::clients_with(&list, "deny", context.report)?;
     if !denied.is_never()
         && let Some(first) = list.first()
@@ -79,7 +87,7 @@ fn translate_server(
         Value::time(scope.time("proxy_timeout").unwrap_or(IDLE_TIME), IDLE_TIME_MAX),
     );
 
-    listeners::add_trust_keys(&mut keys, listener, &[scope], context);
+    trust.write_keys(&mut keys);
     if listeners::has_tls(listener, &[scope]) {
         listeners::check_client_certificates(scope, &[scope], context)?;
         keys.set("tls", listeners::tls_keys(&[scope], scope, context));

@@ -68,6 +68,11 @@ impl Probe {
             headers: Vec::new(),
         }
     }
+
+    pub(super) fn with(mut self, name: &'static str, value: &'static str) -> Self {
+        self.headers.push((name, value));
+        self
+    }
 }
 
 /// The parts of an exchange, by the names that findings use.

@@ -56,3 +56,58 @@ fn limit_except_comes_before_the_script_of_its_location() {
         assert_eq!(judge.both(&probe, "node"), [node; 2], "{probe:?}");
     }
 }
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_rule_for_addresses_is_closed_if_other_senders_could_name_the_client() {
+    let trusts_us = "set_real_ip_from 127.0.0.0/8;";
+    let from_header = "real_ip_header X-Forwarded-For;";
+    let other_server = format!("{from_header} server {{ listen *:80; server_name docs.test; {trusts_us} }}");
+    let geo = "geo $outside { default 1; 192.0.2.0/24 0; }";
+    let office = "allow 192.0.2.0/24; deny all;";
+
+    for (outer, in_server, in_location) in [
+        (
+            from_header.to_owned(),
+            "",
+            format!("{trusts_us} allow 127.0.0.0/8; deny all;"),
+        ),
+        (other_server.clone(), "set_real_ip_from 10.1.1.1;", office.to_owned()),
+        (
+            other_server,
+            "",
+            "if ($remote_addr != 192.0.2.7) { return 403; }".to_owned(),
+        ),
+        (
+            format!("{geo} real_ip_header X-Client;"),
+            trusts_us,
+            "if ($outside) { return 403; }".to_owned(),
+        ),
+    ] {
+        let judge = start_nginx(
+            &outer,
+            &format!("{in_server} location / {{ {in_location} proxy_pass http://NODE_A; }}"),
+        );
+        let claim = get("/").with("X-Forwarded-For", "192.0.2.7");
+        assert_eq!(judge.both(&claim, "status"), ["403"; 2], "{in_location}");
+        assert_eq!(judge.report["ok"], false, "{in_location}");
+    }
+}
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_rule_for_addresses_stays_if_all_blocks_trust_the_same_senders() {
+    // Without `proxy_protocol` in `listen`, the second source never names a client.
+    for (source, status) in [("X-Forwarded-For", "200"), ("proxy_protocol", "403")] {
+        let judge = start_nginx(
+            &format!("set_real_ip_from 127.0.0.0/8; real_ip_header {source};"),
+            "location / { allow 192.0.2.0/24; deny all; proxy_pass http://NODE_A; }",
+        );
+        assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+        assert_eq!(
+            judge.both(&get("/").with("X-Forwarded-For", "192.0.2.7"), "status"),
+            [status; 2]
+        );
+        assert_eq!(judge.both(&get("/"), "status"), ["403"; 2]);
+    }
+}
