@@ -37,6 +37,8 @@ pub(super) struct FrontendTranslator<'t, 'c, 'd> {
     pub(super) is_http: bool,
     /// As in [`Frontend`].
     pub(super) listeners: Vec<(u16, String, bool)>,
+    /// The names of the listeners with `accept-proxy`. Only these have trusted proxies.
+    pub(super) behind_balancer: Vec<String>,
     /// The headers that the rules so far have changed, and `CHANGED_PATH`.
     pub(super) changed: Vec<String>,
 }
@@ -81,8 +83,15 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut HaproxyCon
         )
     });
 
+    let listeners: Vec<(u16, String, bool)> = listeners.collect();
+    let behind_balancer = listeners
+        .iter()
+        .zip(&keys)
+        .filter(|(_, (_, keys))| keys.has("proxy_protocol"));
+
     let mut translator = FrontendTranslator {
-        listeners: listeners.collect(),
+        behind_balancer: behind_balancer.map(|((_, name, _), _)| name.clone()).collect(),
+        listeners,
         context,
         is_http,
         changed: Vec::new(),

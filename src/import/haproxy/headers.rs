@@ -9,18 +9,28 @@ use crate::output::{HeaderChanges, TomlTable, When};
 use crate::patterns::to_patterns;
 use crate::source::Directive;
 
+/// Returns the patterns for the names of the headers that a line changes.
+pub(super) fn header_patterns(line: &Directive) -> Option<Vec<String>> {
+    let name = line.arg(0);
+    match split_condition(line).0 {
+        [_, flag, method] if flag == "-m" => match method.as_str() {
+            "str" => Some(vec![name.to_owned()]),
+            "beg" => Some(vec![format!("{name}*")]),
+            // An expression for names is hardly meant to match in their middle.
+            "reg" => to_patterns(&format!("^{}", name.trim_start_matches('^')), false),
+            _ => None,
+        },
+        _ => Some(vec![name.to_owned()]),
+    }
+}
+
 /// Adds the change that a line makes. Returns false if a route cannot make it.
 pub(super) fn change_headers(line: &Directive, is_request: bool, changes: &mut HeaderChanges) -> bool {
     let name = line.arg(0);
     if line.name.ends_with("del-header") {
-        let patterns = match line.arg_after("-m") {
-            None | Some("str") => Some(vec![name.to_owned()]),
-            Some("beg") => Some(vec![format!("{name}*")]),
-            // An expression for names is hardly meant to match in their middle.
-            Some("reg") => to_patterns(&format!("^{}", name.trim_start_matches('^')), false),
-            Some(_) => None,
+        let Some(patterns) = header_patterns(line) else {
+            return false;
         };
-        let Some(patterns) = patterns else { return false };
 
         // Evenkeel drops a client's `X-Forwarded-*` by itself, and the node needs those of the peer.
         let own = patterns

@@ -5,7 +5,7 @@ use evenkeel_core::model::bounds::{FIXED_ANSWER_BYTES_MAX, LOGIN_NAMES_MAX, RATE
 use super::acl::{AclReader, CHANGED_PATH, Guard, split_condition};
 use super::format::to_template;
 use super::frontend::FrontendTranslator;
-use super::headers::change_headers;
+use super::headers::{change_headers, header_patterns};
 use super::section::{ProxySection, parse_time};
 use crate::findings::{Closed, Note};
 use crate::output::{HeaderChanges, Rule, TomlTable, When, is_plain_path, is_redirect_template, literal_template};
@@ -316,15 +316,23 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
 
         let names_scheme =
             when == Some(When::scheme(line.arg(1) == "https")) && matches!(line.arg(1), "http" | "https");
-        if (name == "x-forwarded-proto" && names_scheme) || name == "connection" {
+        let trusts_proxies = !self.behind_balancer.is_empty();
+        if (name == "x-forwarded-proto" && names_scheme && !trusts_proxies) || name == "connection" {
             return None;
         }
 
+        // Evenkeel drops these headers of a client by itself, but not those of a trusted proxy.
         let mut changes = HeaderChanges::default();
+        let is_claim = name.trim_start_matches('^').starts_with("x-forwarded-") || name == "forwarded";
+        if trusts_proxies && is_claim {
+            for pattern in header_patterns(line).unwrap_or_default() {
+                changes.discard_claims(&pattern);
+            }
+        }
+
         let when = match when {
             Some(when) if change_headers(line, true, &mut changes) => when,
-            // Evenkeel drops a client's header by itself.
-            _ if name == "forwarded" && line.name == "http-request del-header" => return None,
+            _ if name == "forwarded" && line.name == "http-request del-header" => When::default(),
             _ => {
                 // The node may trust it.
                 if HeaderChanges::can_remove(&name) && !name.starts_with("x-forwarded-") {

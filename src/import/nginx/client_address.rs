@@ -139,6 +139,10 @@ impl<'d> ServerTranslator<'_, '_, 'd> {
         self.facts.trust.iter().find_map(at_listener)
     }
 
+    pub(super) fn trusts_proxies(&self) -> bool {
+        self.facts.trust.iter().any(|trust| !trust.ranges.is_empty())
+    }
+
     /// Returns a finding's message if other senders can name the client in this block than in nginx.
     pub(super) fn find_other_proxies(&self, scope: &BlockScope<'d>) -> Option<&'static str> {
         let are_same = self.facts.trust.iter().all(|trust| trust.has_same_ranges(scope));

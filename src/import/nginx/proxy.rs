@@ -287,8 +287,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             let variable = value.as_variable().unwrap_or_default();
 
             let is_forwarded = lower.starts_with("x-forwarded-") || lower == "x-real-ip";
-            let is_unchanged = header_name(variable).is_some_and(|source| source == lower) && !is_forwarded;
-            let is_automatic = AUTOMATIC_HEADERS.contains(&(lower.as_str(), variable));
+            let is_passed_on = header_name(variable).is_some_and(|source| source == lower);
+            let is_unchanged = is_passed_on && !is_forwarded;
+            // The scheme and the host of a trusted proxy would take the place of the peer's, which nginx overwrites.
+            let is_automatic = AUTOMATIC_HEADERS.contains(&(lower.as_str(), variable))
+                && (lower == "x-forwarded-for" || !self.trusts_proxies());
             if lower == "host" || CONNECTION_HEADERS.contains(&lower.as_str()) || is_unchanged || is_automatic {
                 continue;
             }
@@ -317,8 +320,16 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                     }
                     changes.set(name, &template);
                 }
-                _ if is_forwarded || lower == "forwarded" => {
+                _ if is_passed_on => {
                     let message = "The peer decides this header, and passes on a client's only from trusted_proxies.";
+                    self.note(Note::different(header, message).request_header(name));
+                }
+                _ if is_forwarded || lower == "forwarded" => {
+                    if self.trusts_proxies() {
+                        changes.discard_claims(name);
+                    }
+                    let message =
+                        "Routes cannot set this value. Nodes get the peer's own value of the header, or none.";
                     self.note(Note::different(header, message).request_header(name));
                 }
                 _ => {

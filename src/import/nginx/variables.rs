@@ -163,7 +163,7 @@ fn placeholder(variable: &str) -> Option<String> {
         "scheme" => "scheme",
         "request_uri" => "target",
         "uri" | "document_uri" => "path",
-        "remote_addr" => "client",
+        "remote_addr" | "proxy_protocol_addr" => "client",
         "server_port" => "port",
         "request_id" => "request_id",
         "ssl_client_escaped_cert" => "client_certificate_pem",

@@ -7,6 +7,13 @@ use super::table::{TomlTable, Value};
 /// The keys of a route that change headers.
 pub(crate) const HEADER_KEYS: [&str; 3] = ["request_headers", "answer_headers", "success_headers"];
 
+/// The headers that a peer sends by itself, unless a trusted proxy has sent them. Each has the peer's own value.
+const ORIGIN_HEADERS: [(&str, &str); 3] = [
+    ("X-Forwarded-For", "{client}"),
+    ("X-Forwarded-Host", "{authority}"),
+    ("X-Forwarded-Proto", "{scheme}"),
+];
+
 /// Changes of the headers of one message. Each call takes effect after the earlier ones.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct HeaderChanges {
@@ -86,6 +93,27 @@ impl HeaderChanges {
         match self.add.iter_mut().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
             Some((_, value)) => *value += &format!(", {template}"),
             None => self.add.push((name.to_owned(), template.to_owned())),
+        }
+    }
+
+    /// Keeps from nodes what a trusted proxy sends in these headers, because it may pass on the values of its visitors.
+    /// The headers that a peer always sends get its own values.
+    pub(crate) fn discard_claims(&mut self, pattern: &str) {
+        let matches = |name: &str| evenkeel_core::route::matches_pattern(pattern.as_bytes(), name.as_bytes(), true);
+        let is_origin = ORIGIN_HEADERS
+            .iter()
+            .any(|(name, _)| name.eq_ignore_ascii_case(pattern));
+        if !is_origin && Self::can_remove(pattern) {
+            self.remove(pattern);
+        }
+        for (name, template) in ORIGIN_HEADERS.into_iter().filter(|(name, _)| matches(name)) {
+            self.set(name, template);
+        }
+
+        // No route can remove `Forwarded`, but nodes do not get it if a route sets the scheme.
+        let sets_scheme = self.names().any(|name| name.eq_ignore_ascii_case("x-forwarded-proto"));
+        if matches("forwarded") && !sets_scheme {
+            self.set("X-Forwarded-Proto", "{scheme}");
         }
     }
 

@@ -111,3 +111,29 @@ fn a_rule_for_addresses_stays_if_all_blocks_trust_the_same_senders() {
         assert_eq!(judge.both(&get("/"), "status"), ["403"; 2]);
     }
 }
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_header_that_nginx_overwrites_does_not_come_from_a_trusted_proxy() {
+    let judge = start_nginx(
+        "set_real_ip_from 127.0.0.0/8; real_ip_header X-Forwarded-For;",
+        "location / {
+           proxy_set_header X-Forwarded-Email $remote_user;
+           proxy_set_header X-Forwarded-Host $http_host;
+           proxy_set_header X-Forwarded-Prefix $http_x_forwarded_prefix;
+           proxy_set_header Forwarded '';
+           proxy_pass http://NODE_A;
+         }",
+    );
+    assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+
+    for (name, expected) in [
+        ("x-forwarded-email", ""),
+        ("x-forwarded-host", "shop.test"),
+        ("x-forwarded-prefix", "claimed"),
+        ("forwarded", ""),
+    ] {
+        let at_node = judge.both(&get("/").with(name, "claimed"), &format!("request_header:{name}"));
+        assert_eq!(at_node, [expected; 2], "{name}");
+    }
+}
