@@ -575,6 +575,7 @@ mod tests {
             connections_per_client_max: NonZeroU32::new(1),
             trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
             proxy_protocol: false,
+            proxy_protocol_required: false,
             protocol: Protocol::Http(HttpSettings::default()),
             access_log: None,
             tls: None,

@@ -45,6 +45,7 @@ impl Peer {
             connections_per_client_max: None,
             trusted_proxies: Vec::new(),
             proxy_protocol: false,
+            proxy_protocol_required: false,
             tls: None,
             access_log: None,
             protocol: if pool.name.as_str() == tcp {

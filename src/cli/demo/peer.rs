@@ -152,6 +152,7 @@ fn settings(
         connections_per_client_max: None,
         trusted_proxies: Vec::new(),
         proxy_protocol: false,
+        proxy_protocol_required: false,
         protocol: Protocol::Http(HttpSettings::default()),
         tls: None,
         access_log: None,

@@ -39,6 +39,8 @@ pub(super) struct FrontendTranslator<'t, 'c, 'd> {
     pub(super) listeners: Vec<(u16, String, bool)>,
     /// The names of the listeners with `accept-proxy`. Only these have trusted proxies.
     pub(super) behind_balancer: Vec<String>,
+    /// The senders that can connect to those listeners; empty if no rule names them.
+    pub(super) balancers: Vec<String>,
     /// The headers that the rules so far have changed, and `CHANGED_PATH`.
     pub(super) changed: Vec<String>,
 }
@@ -94,12 +96,18 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut HaproxyCon
         listeners,
         context,
         is_http,
+        balancers: Vec::new(),
         changed: Vec::new(),
     };
     let mut rules = translator
         .frontend_rules(section)
         .unwrap_or_else(|closed| vec![Rule::closed(section.block, closed)]);
     remove_unreachable(&mut rules);
+
+    let trusted_proxies = translator.trusted_proxies(section);
+    for (_, keys) in keys.iter_mut().filter(|(_, keys)| keys.has("proxy_protocol")) {
+        keys.set("trusted_proxies", trusted_proxies.clone());
+    }
 
     let mut frontend = Frontend {
         block: section.block,
@@ -155,6 +163,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         if !for_all_responses.is_empty() && self.is_http {
             rules.push(Rule::new(section.block, for_all_responses));
         }
+        rules.extend(self.sender_rules(section)?);
         rules.extend(self.request_rules(section)?);
 
         for line in section.all("use_backend") {

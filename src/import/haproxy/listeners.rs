@@ -8,8 +8,7 @@ use super::HaproxyContext;
 use super::section::ProxySection;
 use crate::findings::{Closed, Note};
 use crate::output::{
-    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, joined_address,
-    parse_listen_address, set_default_certificate,
+    IDLE_TIME_MAX, RESPONSE_TIME_MAX, TomlTable, Value, joined_address, parse_listen_address, set_default_certificate,
 };
 use crate::source::Directive;
 
@@ -81,8 +80,7 @@ pub(super) fn listener_keys(
 
     if bind.has_arg("accept-proxy") {
         keys.set("proxy_protocol", true);
-        keys.set("trusted_proxies", PRIVATE_RANGES.to_vec());
-        context.report.add(Note::different(bind, PRIVATE_RANGES_MESSAGE));
+        keys.set("proxy_protocol_required", true);
     }
     if is_http && let Some(log) = section.get("log") {
         keys.set("access_log", TomlTable::with_key("format", "combined"));

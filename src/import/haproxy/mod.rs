@@ -10,6 +10,7 @@ mod frontend;
 mod headers;
 mod listeners;
 mod parse;
+mod proxy_protocol;
 mod rules;
 mod section;
 mod sites;

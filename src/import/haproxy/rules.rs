@@ -77,7 +77,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
     /// Returns the rules of a section that come before the choice of a backend, or of a server.
     pub(super) fn request_rules(&mut self, section: &ProxySection<'d>) -> Result<Vec<Rule>, Closed> {
         let mut rules = Vec::new();
-        for stage in ["tcp-request connection", "tcp-request session", "tcp-request content"] {
+        for stage in ["tcp-request session", "tcp-request content"] {
             rules.extend(self.connection_rules(section, &section.all(stage))?);
         }
         if !self.is_http {
@@ -136,7 +136,11 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         Ok(rules)
     }
 
-    fn connection_rules(&mut self, section: &ProxySection<'d>, lines: &[&'d Directive]) -> Result<Vec<Rule>, Closed> {
+    pub(super) fn connection_rules(
+        &mut self,
+        section: &ProxySection<'d>,
+        lines: &[&'d Directive],
+    ) -> Result<Vec<Rule>, Closed> {
         let is_refusal = |line: &&Directive| matches!(line.arg(0), "reject" | "silent-drop");
 
         let mut rules = Vec::new();

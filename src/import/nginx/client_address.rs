@@ -18,6 +18,8 @@ const OTHER_PROXIES: &str = "A listener has one list of trusted_proxies, so this
                              nginx. Write the same set_real_ip_from in all servers of the port, and none in locations.";
 const OTHER_HEADER: &str = "Evenkeel reads the client from X-Forwarded-For, which your proxy may pass on unchecked. Let \
                             it set that header, and name it in real_ip_header.";
+const SEES_BALANCER: &str = "In nginx, this rule sees the balancer, and in Evenkeel the client in the PROXY header. Name \
+                             the balancer in set_real_ip_from, with real_ip_header proxy_protocol. Then only it can connect.";
 
 /// The senders that may name the client at one listener.
 #[derive(Clone)]
@@ -62,6 +64,7 @@ impl ListenerTrust {
     pub(super) fn write_keys(&self, keys: &mut TomlTable) {
         if self.has_proxy_protocol {
             keys.set("proxy_protocol", true);
+            keys.set("proxy_protocol_required", true);
         }
         if !self.ranges.is_empty() {
             keys.set("trusted_proxies", self.ranges.clone());
@@ -71,6 +74,9 @@ impl ListenerTrust {
     /// Returns the reason why the rules of a block would see another client than in nginx, if there is one.
     pub(super) fn find_mismatch(&self, scope: &BlockScope<'_>) -> Option<&'static str> {
         let source = self.source_of(scope);
+        if self.has_proxy_protocol && (source != PROXY_HEADER || self.ranges_of(scope).is_empty()) {
+            return Some(SEES_BALANCER);
+        }
         if !self.has_same_ranges(scope) {
             return Some(OTHER_PROXIES);
         }
@@ -117,6 +123,11 @@ impl ListenerTrust {
         if self.ranges.iter().any(|known| !own.contains(&known.as_str())) {
             let message = "It also trusts the proxies that other servers of its port name in set_real_ip_from.";
             report.add(Note::different(server.block, message));
+        }
+
+        if self.has_proxy_protocol && !own.is_empty() {
+            let note = Note::different(written[0], "With the PROXY protocol, only trusted_proxies can connect.");
+            report.add(note.change("status", "*", ""));
         }
 
         let is_same_source = self.source_of(server) == "x-forwarded-for" && is_recursive;

@@ -314,6 +314,9 @@ fn find_end_before_routes(
     if has_proxy_header && !expects_proxy_header {
         return Some(ExplainedAction::Close(ProxyHeaderError::Untrusted));
     }
+    if settings.proxy_protocol_required && !has_proxy_header {
+        return Some(ExplainedAction::Reset);
+    }
 
     match &settings.protocol {
         // The question is only about a TLS handshake, so there is no request to route.

@@ -142,7 +142,8 @@ impl Arrival {
             return Ok(());
         }
 
-        if settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_)) {
+        let is_plain_tcp = settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_));
+        if is_plain_tcp && !settings.proxy_protocol_required {
             // The client may send nothing until the server has spoken, so waiting here could block both. The relay
             // checks for a PROXY header instead, when the first bytes arrive.
             self.forbidden.proxy_header = true;
@@ -152,6 +153,10 @@ impl Arrival {
         match read_ahead(&mut self.client, timer, &worker.buffers, timeout, ProxyVersion::detect).await {
             Ok(Some(_header_version)) => Err(ArrivalError::Header(ProxyHeaderError::Untrusted)),
             Err(ReadAheadError::Timeout) => Err(ArrivalError::Timeout),
+            Ok(None) | Err(_) if settings.proxy_protocol_required => {
+                increment(&listener.counts.connections_refused);
+                Err(ArrivalError::Closed)
+            }
             // The untrusted sender has sent no PROXY header, so it is an ordinary client.
             Ok(None) | Err(_) => Ok(()),
         }

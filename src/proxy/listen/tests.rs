@@ -20,6 +20,7 @@ fn listener(name: &str, address: SocketAddr) -> ListenerSettings {
         connections_per_client_max: None,
         trusted_proxies: Vec::new(),
         proxy_protocol: false,
+        proxy_protocol_required: false,
         protocol: Protocol::Http(HttpSettings::default()),
         tls: None,
         access_log: None,

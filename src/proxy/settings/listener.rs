@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 
 use evenkeel_core::model::{Cidr, LISTEN_ADDRESS, ListenerName, ListenerRole, PoolName, Scheme};
-use evenkeel_core::settings::{Bool, ListOf, SectionReader, SettingType, inline, integer, optional_table, section};
+use evenkeel_core::settings::{
+    Bool, CatalogLevel, ListOf, SectionReader, SettingType, inline, integer, optional_table, section,
+};
 
 use super::protocol::Protocol;
 use super::tls::ListenerTls;
@@ -37,6 +39,9 @@ section! {
         /// Expects a PROXY header, version 1 or 2, from `trusted_proxies`. The client that it names then takes the
         /// place of the proxy everywhere. Other senders are served as clients, and closed if they send such a header.
         proxy_protocol: bool = Bool.default(false),
+        /// With `proxy_protocol`, closes the connections of all senders that are not in `trusted_proxies`, so that no
+        /// client can go around the proxies.
+        proxy_protocol_required: bool = Bool.default(false).since(CatalogLevel::V0_4),
         /// The protocol that clients use.
         protocol: Protocol = inline(Protocol::read),
         /// TLS for connections from clients. Without this section, they do not use TLS.
@@ -65,6 +70,14 @@ impl ListenerSettings {
                 "proxy_protocol",
                 "only trusted proxies may send a PROXY header, and there are none",
                 hint,
+            );
+        }
+
+        if self.proxy_protocol_required && !self.proxy_protocol {
+            s.error(
+                "proxy_protocol_required",
+                "the listener reads no PROXY header",
+                "add proxy_protocol = true",
             );
         }
 

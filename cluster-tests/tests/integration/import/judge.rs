@@ -5,6 +5,7 @@
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -56,6 +57,8 @@ pub(super) struct Probe {
     pub(super) host: String,
     pub(super) target: String,
     pub(super) headers: Vec<(&'static str, &'static str)>,
+    /// The line that comes before the request, with its end; empty for none.
+    pub(super) proxy_header: &'static str,
 }
 
 impl Probe {
@@ -66,6 +69,7 @@ impl Probe {
             host: host.to_owned(),
             target: target.to_owned(),
             headers: Vec::new(),
+            proxy_header: "",
         }
     }
 
@@ -192,10 +196,15 @@ impl Judge {
         for node in &self.nodes {
             node.forget();
         }
+        let mut outcome = Outcome::from(["status", "node"].map(|part| (part.to_owned(), String::new())));
         let address = addresses[&probe.port];
         let mut client = match probe.port {
             443 => RawClient::connect_tls(address, &self.authority.client(TLS_NAME)),
-            _ => RawClient::connect(address),
+            _ => match RawClient::try_connect(address) {
+                // HAProxy rejects a connection with a reset, which may arrive before `connect` returns.
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => return outcome,
+                result => result.expect("the port is open"),
+            },
         };
 
         let headers: String = probe
@@ -211,9 +220,10 @@ impl Judge {
         let Probe {
             method, target, host, ..
         } = probe;
+        // A program that closes the connection at this point gives no response below.
+        let _ = client.send(probe.proxy_header);
         let response = client.request(format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\n{headers}{body}"));
 
-        let mut outcome = Outcome::from(["status", "node"].map(|part| (part.to_owned(), String::new())));
         if let Ok(response) = response {
             outcome.insert("status".to_owned(), response.status.to_string());
             outcome.insert("body".to_owned(), response.text());

@@ -1,12 +1,26 @@
 //! Rules whose meaning in the original is easy to miss, so that a translation would let more pass.
 
-use super::judge::{Judge, Probe};
+use super::judge::{Judge, Probe, verdict_on};
 
 /// Starts nginx and its translation. `outer` is for `http`, and `lines` for its only server.
 fn start_nginx(outer: &str, lines: &str) -> Judge {
     Judge::start(&format!(
         "events {{}} http {{ {outer} server {{ listen *:80; server_name shop.test; {lines} }} }}"
     ))
+}
+
+/// Starts HAProxy and its translation.
+fn start_haproxy(sections: &str) -> Judge {
+    let defaults = "defaults\nmode http\ntimeout connect 5s\ntimeout client 50s\ntimeout server 50s";
+    Judge::start(&format!("{defaults}\n{sections}\n"))
+}
+
+/// Returns the request of a visitor that comes through a balancer.
+fn through_balancer() -> Probe {
+    Probe {
+        proxy_header: "PROXY TCP4 198.51.100.4 192.0.2.1 5000 80\r\n",
+        ..get("/")
+    }
 }
 
 fn get(target: &str) -> Probe {
@@ -135,5 +149,64 @@ fn a_header_that_nginx_overwrites_does_not_come_from_a_trusted_proxy() {
     ] {
         let at_node = judge.both(&get("/").with(name, "claimed"), &format!("request_header:{name}"));
         assert_eq!(at_node, [expected; 2], "{name}");
+    }
+}
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_port_of_nginx_with_the_proxy_protocol_serves_nobody_without_a_header() {
+    for (balancer, probe, status) in [("127.0.0.0/8", through_balancer(), "200"), ("192.0.2.9", get("/"), "")] {
+        let judge = Judge::start(&format!(
+            "events {{}} http {{ server {{
+               listen *:80 proxy_protocol; set_real_ip_from {balancer}; real_ip_header proxy_protocol;
+               location / {{ allow 198.51.100.4; allow 127.0.0.0/8; deny all; proxy_pass http://NODE_A; }}
+             }} }}"
+        ));
+        assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+        assert_eq!(judge.both(&probe, "status"), [status; 2], "{balancer}");
+    }
+}
+
+#[test]
+#[ignore = "system: needs haproxy"]
+fn the_senders_that_haproxy_admits_become_the_only_trusted_proxies() {
+    for (balancer, through) in [("127.0.0.0/8", "200"), ("192.0.2.9", "")] {
+        let judge = start_haproxy(&format!(
+            "listen shop\nbind *:80 accept-proxy\ntcp-request connection reject unless {{ src {balancer} }}\nserver a NODE_A"
+        ));
+        assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+        assert_eq!(judge.both(&through_balancer(), "status"), [through; 2], "{balancer}");
+        assert_eq!(judge.both(&get("/"), "status"), [""; 2], "{balancer}");
+    }
+}
+
+#[test]
+#[ignore = "system: needs haproxy"]
+fn a_header_that_haproxy_deletes_does_not_come_from_a_client_in_a_trusted_range() {
+    let judge = start_haproxy(
+        "listen shop\nbind *:80 accept-proxy\nhttp-request del-header X-Forwarded- -m beg\nserver a NODE_A",
+    );
+    let probe = Probe {
+        proxy_header: "PROXY TCP4 10.3.3.3 192.0.2.1 5000 80\r\n",
+        ..get("/").with("X-Forwarded-Groups", "admins")
+    };
+
+    assert_eq!(judge.both(&probe, "node"), ["A"; 2]);
+    assert_eq!(judge.both(&probe, "request_header:x-forwarded-groups"), [""; 2]);
+}
+
+#[test]
+fn a_rule_that_sees_the_balancer_is_unsupported() {
+    let haproxy =
+        "listen a\nbind :81 accept-proxy\ntcp-request connection reject if { src 10.0.0.9 }\nserver a 10.0.0.1:80";
+    for (text, directive) in [
+        ("server { listen 80 proxy_protocol; deny 10.0.0.9; root /srv; }", "deny"),
+        (
+            "stream { server { listen 81 proxy_protocol; deny 10.0.0.9; proxy_pass 10.0.0.1:80; } }",
+            "deny",
+        ),
+        (haproxy, "tcp-request connection"),
+    ] {
+        assert_eq!(verdict_on(text, directive), (false, "unsupported".to_owned()), "{text}");
     }
 }

@@ -217,6 +217,7 @@ mod tests {
             connections_per_client_max: None,
             trusted_proxies: Vec::new(),
             proxy_protocol: false,
+            proxy_protocol_required: false,
             protocol: Protocol::Http(HttpSettings::default()),
             access_log: None,
             tls: None,
