@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use super::section::ProxySection;
 use crate::output::When;
 use crate::patterns::{escape, to_path_regex, to_patterns};
 use crate::source::{Directive, SourceFiles};
@@ -23,7 +22,8 @@ pub(super) enum Guard {
 
 /// Translates the conditions of a section.
 pub(super) struct AclReader<'r, 'd> {
-    pub(super) section: &'r ProxySection<'d>,
+    /// The block of the rule. A section and its defaults do not see each other's ACLs.
+    pub(super) block: &'d Directive,
     pub(super) files: &'r mut SourceFiles,
     /// The folder against which the paths of pattern files are resolved.
     pub(super) folder: &'r Path,
@@ -97,13 +97,13 @@ impl AclReader<'_, '_> {
     }
 
     fn named(&mut self, name: &str) -> Option<When> {
-        let is_named = |line: &&&Directive| line.name == "acl" && line.arg(0) == name;
+        let is_named = |line: &&Directive| line.name == "acl" && line.arg(0) == name;
         let lines: Vec<&Directive> = self
-            .section
-            .lines
+            .block
+            .children
             .iter()
             .filter(is_named)
-            .map(|line| line.used())
+            .map(Directive::used)
             .collect();
         if !lines.is_empty() {
             let alternatives = lines.iter().map(|line| self.expression(&line.args[1..]));

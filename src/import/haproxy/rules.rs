@@ -30,7 +30,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         assumed: bool,
     ) -> Option<(When, Option<Guard>)> {
         let mut reader = AclReader {
-            section,
+            block: section.block_of(rule),
             files: self.context.files,
             folder: self.context.folder,
             listeners: &self.listeners,

@@ -13,6 +13,10 @@ pub(super) struct ProxySection<'d> {
     pub(super) block: &'d Directive,
     /// The lines of its defaults, and then its own.
     pub(super) lines: Vec<&'d Directive>,
+    /// The blocks that have these lines.
+    blocks: Vec<&'d Directive>,
+    /// The block, this one or one of its defaults, that names defaults which the file lacks.
+    lacks_defaults: Option<&'d Directive>,
 }
 
 impl<'d> ProxySection<'d> {
@@ -33,7 +37,22 @@ impl<'d> ProxySection<'d> {
 
             let mut lines = inherited.map(|known| known.lines.clone()).unwrap_or_default();
             lines.extend(&block.children);
-            if is_defaults { &mut defaults } else { &mut sections }.push(Self { block, lines });
+            let mut blocks = inherited.map(|known| known.blocks.clone()).unwrap_or_default();
+            if !block.children.is_empty() {
+                blocks.push(block);
+            }
+            let lacks_defaults = match inherited {
+                Some(known) => known.lacks_defaults,
+                None => block.has_arg("from").then_some(block),
+            };
+
+            let section = Self {
+                block,
+                lines,
+                blocks,
+                lacks_defaults,
+            };
+            if is_defaults { &mut defaults } else { &mut sections }.push(section);
         }
         sections
     }
@@ -45,11 +64,23 @@ impl<'d> ProxySection<'d> {
     /// Reports the lines whose verdict follows from their name. Returns an error if the section must refuse all requests.
     pub(super) fn enter(&self, report: &mut ImportReport) -> Result<(), Closed> {
         self.block.used();
+        if let Some(block) = self.lacks_defaults {
+            let message =
+                "Its defaults are not in the file, and may have access rules. Join all files, and import that.";
+            return Err(report.close(block, message));
+        }
+
         let mut result = Ok(());
         for line in self.lines.iter().filter(|line| line.arg(0) != SWITCHED_OFF) {
             result = result.and(DIRECTIVES.find(&line.name).report(line, report));
         }
         result
+    }
+
+    /// Returns the block in which a line is written: the section, or one of its defaults.
+    pub(super) fn block_of(&self, line: &Directive) -> &'d Directive {
+        let has_line = |block: &&Directive| block.children.as_ptr_range().contains(&std::ptr::from_ref(line));
+        self.blocks.iter().copied().find(has_line).unwrap_or(self.block)
     }
 
     pub(super) fn all(&self, name: &str) -> Vec<&'d Directive> {

@@ -210,3 +210,24 @@ fn a_rule_that_sees_the_balancer_is_unsupported() {
         assert_eq!(verdict_on(text, directive), (false, "unsupported".to_owned()), "{text}");
     }
 }
+
+#[test]
+#[ignore = "system: needs haproxy"]
+fn a_section_and_its_defaults_have_their_own_acls() {
+    let judge = start_haproxy(
+        "defaults guarded\nmode http\nacl open path_beg /a /b\nhttp-request deny unless open
+         frontend shop from guarded\nbind *:80\nacl open path_beg /b /c\nhttp-request deny unless open\ndefault_backend app
+         defaults plain\nmode http\nbackend app from plain\nserver a NODE_A",
+    );
+    assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+
+    for (target, status) in [("/a", "403"), ("/b", "200"), ("/c", "403")] {
+        assert_eq!(judge.both(&get(target), "status"), [status; 2], "{target}");
+    }
+}
+
+#[test]
+fn a_section_whose_defaults_are_missing_is_unsupported() {
+    let text = "listen a from elsewhere\nmode http\nbind :81\nserver a 10.0.0.1:80";
+    assert_eq!(verdict_on(text, "listen"), (false, "unsupported".to_owned()));
+}
