@@ -5,6 +5,7 @@
 mod acl;
 mod backend;
 mod checks;
+mod environment;
 mod format;
 mod frontend;
 mod headers;
@@ -70,7 +71,7 @@ pub(crate) fn translate(
     output: &mut ImportOutput,
     report: &mut ImportReport,
 ) -> Result<Vec<Directive>, TranslationError> {
-    let blocks = parse::parse(path, text)?;
+    let blocks = parse::parse(path, text, report)?;
     check_counts(&blocks)?;
 
     let sections = ProxySection::collect(&blocks);

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::environment::Environment;
 use crate::TranslationError;
+use crate::findings::{ImportReport, Note};
 use crate::source::{Directive, SourceLine};
 
 const SECTIONS: [&str; 17] = [
@@ -51,16 +53,19 @@ pub(crate) fn begins_with_section(text: &str) -> bool {
 }
 
 /// Returns the sections, with their lines as children.
-pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Directive>, TranslationError> {
+pub(super) fn parse(path: &Path, text: &str, report: &mut ImportReport) -> Result<Vec<Directive>, TranslationError> {
     let file: Arc<str> = path.display().to_string().into();
     let mut sections: Vec<Directive> = Vec::new();
+    let mut environment = Environment::default();
 
     for (line, line_text) in (1..).zip(text.lines()) {
         let place = SourceLine {
             file: Arc::clone(&file),
             line,
         };
-        let words = split_words(line_text).map_err(|message| TranslationError::syntax(&place, message))?;
+        let words =
+            split_words(line_text, &mut environment).map_err(|message| TranslationError::syntax(&place, message))?;
+        let has_assumed = std::mem::take(&mut environment.has_assumed);
         let Some(first) = words.first() else { continue };
 
         if first.starts_with('.') {
@@ -74,7 +79,16 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Directive>, Translati
             }
             sections.push(Directive::new(words, place));
         } else if let Some(section) = sections.last_mut() {
-            section.children.push(Directive::new(join_name(words), place));
+            let directive = Directive::new(join_name(words), place);
+            if section.name == "global" {
+                environment.apply(&directive);
+            }
+            if has_assumed {
+                let message = "An environment variable is taken to have its default. If HAProxy runs with another \
+                               value, write it with setenv, and import again.";
+                report.add(Note::different(&directive, message));
+            }
+            section.children.push(directive);
         }
     }
     Ok(sections)
@@ -95,8 +109,8 @@ fn join_name(mut words: Vec<String>) -> Vec<String> {
     words
 }
 
-/// Splits a line. An environment variable gets its default if it has one, and otherwise stays as `${NAME}`.
-fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
+/// Splits a line, and replaces its environment variables.
+fn split_words(line: &str, environment: &mut Environment) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -127,9 +141,7 @@ fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
             }
             ('$', Some('"')) if characters.next_if_eq(&'{').is_some() => {
                 let name: String = characters.by_ref().take_while(|inner| *inner != '}').collect();
-                let default = name.split_once('-').map(|(_, default)| default.to_owned());
-                word.get_or_insert_default()
-                    .push_str(&default.unwrap_or_else(|| format!("${{{name}}}")));
+                word.get_or_insert_default().push_str(&environment.expand(&name));
             }
             ('$', Some('"'))
                 if characters
@@ -139,7 +151,7 @@ fn split_words(line: &str) -> Result<Vec<String>, &'static str> {
                 let name: String =
                     std::iter::from_fn(|| characters.next_if(|next| next.is_ascii_alphanumeric() || *next == '_'))
                         .collect();
-                word.get_or_insert_default().push_str(&format!("${{{name}}}"));
+                word.get_or_insert_default().push_str(&environment.expand(&name));
             }
             _ => word.get_or_insert_default().push(character),
         }

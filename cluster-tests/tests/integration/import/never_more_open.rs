@@ -231,3 +231,33 @@ fn a_section_whose_defaults_are_missing_is_unsupported() {
     let text = "listen a from elsewhere\nmode http\nbind :81\nserver a 10.0.0.1:80";
     assert_eq!(verdict_on(text, "listen"), (false, "unsupported".to_owned()));
 }
+
+#[test]
+#[ignore = "system: needs haproxy"]
+fn a_variable_of_setenv_wins_over_its_default() {
+    let judge = start_haproxy(
+        r#"global
+           setenv EVENKEEL_TEST_HIDDEN /staff
+           setenv EVENKEEL_TEST_GONE /shop
+           unsetenv EVENKEEL_TEST_GONE
+           listen shop
+           bind *:80
+           http-request deny if { path_beg "${EVENKEEL_TEST_HIDDEN-/nothing}" "${EVENKEEL_TEST_GONE-/old}" }
+           server a NODE_A"#,
+    );
+    assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+    assert!(
+        judge.report["findings"]
+            .to_string()
+            .contains("taken to have its default")
+    );
+
+    for (target, status) in [
+        ("/staff", "403"),
+        ("/nothing", "200"),
+        ("/shop", "200"),
+        ("/old", "403"),
+    ] {
+        assert_eq!(judge.both(&get(target), "status"), [status; 2], "{target}");
+    }
+}
