@@ -11,6 +11,23 @@ const TERMS_MAX: usize = 1_024;
 /// The name under which a changed path is listed among changed headers.
 pub(super) const CHANGED_PATH: &str = ":path";
 
+/// The patterns for what comes before and after a member of a list such as `user, admin`.
+struct ListSpacing {
+    before: &'static [&'static str],
+    after: &'static [&'static str],
+}
+
+/// Matches only lists that have the member.
+const USUAL_SPACING: ListSpacing = ListSpacing {
+    before: &["", "*,", "*, "],
+    after: &["", ",*", " ,*"],
+};
+/// Matches all lists that have the member. HAProxy skips any spaces and tabs around it, for which patterns have only `*`.
+const ANY_SPACING: ListSpacing = ListSpacing {
+    before: &["", "*,*"],
+    after: &["", "*,*"],
+};
+
 /// A test that is no condition of a route, but an action.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Guard {
@@ -18,6 +35,33 @@ pub(super) enum Guard {
     Login(String),
     /// The client has sent more requests than this number.
     Rate(u64),
+}
+
+/// What a rule does with the requests that match its condition.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum RuleEffect {
+    Refuses,
+    /// They skip the refusals that follow.
+    Admits,
+    Other,
+}
+
+impl RuleEffect {
+    pub(super) fn from_rule(rule: &Directive) -> Self {
+        let action = match rule.name.split_once(' ') {
+            Some(("http-request", action)) => action,
+            Some(("tcp-request", _)) => rule.arg(0),
+            _ => return Self::Other,
+        };
+        let status = rule.arg_after("status").and_then(|status| status.parse::<u16>().ok());
+
+        match action {
+            "deny" | "tarpit" | "auth" | "reject" | "silent-drop" => Self::Refuses,
+            "return" if status.is_some_and(|status| status >= 400) => Self::Refuses,
+            "allow" | "accept" => Self::Admits,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Translates the conditions of a section.
@@ -32,8 +76,11 @@ pub(super) struct AclReader<'r, 'd> {
     /// The headers that earlier rules have changed, which routes see only as they were sent.
     pub(super) changed: &'r [String],
     pub(super) is_http: bool,
-    /// True if the rule refuses requests, so that a condition must not miss any.
-    pub(super) is_refusal: bool,
+    pub(super) effect: RuleEffect,
+    /// True if a request that matches the current term is refused for it, so that the term must not miss any.
+    pub(super) must_not_miss: bool,
+    /// True if a term matches more lists in a header than it does in HAProxy.
+    pub(super) has_widened_list: bool,
     /// The result that a guard is assumed to have.
     pub(super) assumed: bool,
     /// The guard that has occurred.
@@ -73,6 +120,13 @@ impl AclReader<'_, '_> {
 
             let name = word.trim_start_matches('!');
             is_negated ^= (word.len() - name.len()) % 2 == 1;
+            let is_inverted = is_negated != (keyword == "unless");
+            self.must_not_miss = match self.effect {
+                RuleEffect::Refuses => !is_inverted,
+                RuleEffect::Admits => is_inverted,
+                RuleEffect::Other => false,
+            };
+
             let term = match name {
                 "" => continue,
                 "{" => self.expression(
@@ -164,11 +218,17 @@ impl AclReader<'_, '_> {
             "hdr" | "req.hdr" | "req.fhdr" if is_changed(argument) => None,
             "path" | "url" if is_changed(CHANGED_PATH) => None,
             _ if is_host => matcher.hosts("host"),
-            "hdr" | "req.hdr" if self.is_refusal => matcher.list_members(argument),
+            "hdr" | "req.hdr" if self.must_not_miss => {
+                self.has_widened_list |= !matches!(matcher.method, "found" | "sub");
+                matcher.list_members(argument, &ANY_SPACING)
+            }
+            "hdr" | "req.hdr" if self.effect == RuleEffect::Refuses => matcher.list_members(argument, &USUAL_SPACING),
             "hdr" | "req.hdr" | "req.fhdr" => matcher.named("header", argument),
             "cook" | "req.cook" if !is_changed("cookie") => matcher.named("cookie", argument),
             // For HAProxy, a semicolon separates parameters too.
-            "urlp" | "url_param" if !self.is_refusal => matcher.named("query", argument),
+            "urlp" | "url_param" if self.effect != RuleEffect::Refuses && !self.must_not_miss => {
+                matcher.named("query", argument)
+            }
             "path" => matcher.paths(),
             "url" if matcher.method == "beg" && matcher.patterns.iter().all(|path| !path.contains('?')) => {
                 matcher.paths()
@@ -300,23 +360,15 @@ impl Matcher<'_> {
     }
 
     /// Returns the condition that a member of the list in a header matches.
-    fn list_members(&self, name: &str) -> Option<When> {
+    fn list_members(&self, name: &str, spacing: &ListSpacing) -> Option<When> {
         if self.method == "found" {
             return self.named("header", name);
         }
 
         let mut patterns = Vec::new();
         for member in self.wildcards(false)? {
-            let befores: &[&str] = if member.starts_with('*') {
-                &[""]
-            } else {
-                &["", "*,", "*, "]
-            };
-            let afters: &[&str] = if member.ends_with('*') {
-                &[""]
-            } else {
-                &["", ",*", " ,*"]
-            };
+            let befores: &[&str] = if member.starts_with('*') { &[""] } else { spacing.before };
+            let afters: &[&str] = if member.ends_with('*') { &[""] } else { spacing.after };
             for before in befores {
                 patterns.extend(afters.iter().map(|after| format!("{before}{member}{after}")));
             }

@@ -2,7 +2,7 @@
 
 use evenkeel_core::model::bounds::{FIXED_ANSWER_BYTES_MAX, LOGIN_NAMES_MAX, RATE_MAX};
 
-use super::acl::{AclReader, CHANGED_PATH, Guard, split_condition};
+use super::acl::{AclReader, CHANGED_PATH, Guard, RuleEffect, split_condition};
 use super::format::to_template;
 use super::frontend::FrontendTranslator;
 use super::headers::{change_headers, header_patterns};
@@ -11,8 +11,6 @@ use crate::findings::{Closed, Note};
 use crate::output::{HeaderChanges, Rule, TomlTable, When, is_plain_path, is_redirect_template, literal_template};
 use crate::patterns::to_path_regex;
 use crate::source::Directive;
-
-const REFUSALS: [&str; 5] = ["deny", "tarpit", "auth", "reject", "silent-drop"];
 
 pub(super) const UNKNOWN_CONDITION: &str =
     "Routes have no such condition, and it may restrict access. Write a route that does its job.";
@@ -36,15 +34,22 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             listeners: &self.listeners,
             changed: &self.changed,
             is_http: self.is_http,
-            is_refusal: REFUSALS
-                .iter()
-                .any(|action| rule.name.ends_with(action) || rule.arg(0) == *action),
+            effect: RuleEffect::from_rule(rule),
+            must_not_miss: false,
+            has_widened_list: false,
             assumed,
             guard: None,
             terms: 0,
         };
         let mut when = reader.condition(split_condition(rule).1)?;
         let guard = reader.guard;
+        if reader.has_widened_list {
+            let message = "In a header with commas, the text also matches as a part of a member. To compare the whole \
+                           header, write req.fhdr.";
+            self.context
+                .report
+                .add(Note::different(rule, message).change("status", "*", "4*"));
+        }
 
         if self.is_http {
             // A request has the name that its connection has asked for.

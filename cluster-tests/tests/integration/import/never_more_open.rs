@@ -261,3 +261,28 @@ fn a_variable_of_setenv_wins_over_its_default() {
         assert_eq!(judge.both(&get(target), "status"), [status; 2], "{target}");
     }
 }
+
+#[test]
+#[ignore = "system: needs haproxy"]
+fn a_refusal_finds_a_member_of_a_list_with_any_spacing() {
+    let judge = start_haproxy(
+        "listen shop\nbind *:80
+         http-request deny if { path /deny } { hdr(x-team) red }
+         http-request return status 403 if { path /return } { hdr(x-team) red }
+         http-request deny if { path /unless } !{ hdr(x-team) blue }
+         http-request allow if !{ hdr(x-team) red }
+         http-request deny if { path /allow }
+         server a NODE_A",
+    );
+    assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
+
+    let status_with = |target: &str, list| judge.both(&get(target).with("X-Team", list), "status");
+    for target in ["/deny", "/return", "/allow"] {
+        for list in ["red", "blue,\tred", "blue,   red", "red \t, blue", "a, \tred\t,b"] {
+            assert_eq!(status_with(target, list), ["403"; 2], "{target} {list:?}");
+        }
+        assert_eq!(status_with(target, "blue, green"), ["200"; 2], "{target}");
+    }
+    assert_eq!(status_with("/unless", "green, blue"), ["200"; 2]);
+    assert_eq!(status_with("/unless", "green, darkblue"), ["403"; 2]);
+}
