@@ -11,7 +11,7 @@ use super::listeners::{self, SharedListener};
 use super::scope::BlockScope;
 use super::{NginxContext, defaults, server};
 use crate::findings::{Closed, Note, RequestGroup};
-use crate::output::{ImportedSite, Rule, When, is_standard_listener, remove_unreachable, share_settings};
+use crate::output::{ImportedSite, Rule, TomlTable, When, is_standard_listener, remove_unreachable, share_settings};
 use crate::patterns::to_patterns;
 use crate::source::Directive;
 
@@ -130,6 +130,7 @@ pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     for position in 0..blocks.len() {
         all.translate_server(position, &unreadable_names, context);
     }
+    all.refuse_null_bytes(context);
     all.write(context);
 
     context.report.requests = RequestGroup::default();
@@ -292,6 +293,27 @@ impl<'d> VirtualHosts<'d> {
                 .add(note.for_targets("%0[aA]").change("status", "*", 400));
         }
         self.hosts[position].rules = rules;
+    }
+
+    /// Adds a route for the paths with `%00`, if an access rule depends on the end of a path. nginx rejects them all, and
+    /// some nodes read `/dump.sql%00` as `/dump.sql`.
+    fn refuse_null_bytes(&self, context: &mut NginxContext<'_, 'd>) {
+        let tests_end = |rule: &Rule| {
+            rule.when.uses(&["path_regex"]) || rule.when.all_texts("path").iter().any(|path| !path.ends_with('*'))
+        };
+        let mut rules = self.hosts.iter().flat_map(|host| &host.rules);
+        let Some(guard) = rules.find(|rule| rule.is_guard() && tests_end(rule)) else {
+            return;
+        };
+
+        let refusal = Rule {
+            when: When::path_regex(r"\x00"),
+            then: TomlTable::with_key("refuse", 400_u16),
+            ..guard.clone()
+        };
+        context
+            .output
+            .add_routes("null-byte", vec![refusal], &When::default(), false, context.report);
     }
 
     /// Returns an error if the server could get requests that it must not serve.

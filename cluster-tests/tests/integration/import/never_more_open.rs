@@ -286,3 +286,23 @@ fn a_refusal_finds_a_member_of_a_list_with_any_spacing() {
     assert_eq!(status_with("/unless", "green, blue"), ["200"; 2]);
     assert_eq!(status_with("/unless", "green, darkblue"), ["403"; 2]);
 }
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_null_byte_does_not_hide_the_end_of_a_refused_path() {
+    // The first server becomes routes, and the second one a site.
+    for pattern in [r"~ \.bak$", "= /db.bak"] {
+        let judge = start_nginx(
+            "",
+            &format!("location {pattern} {{ deny all; }} location / {{ proxy_pass http://NODE_A; }}"),
+        );
+        for (target, status) in [
+            ("/db.bak", "403"),
+            ("/db.bak%00", "400"),
+            ("/db.bak%00.png", "400"),
+            ("/a?b=%00", "200"),
+        ] {
+            assert_eq!(judge.both(&get(target), "status"), [status; 2], "{pattern} {target}");
+        }
+    }
+}

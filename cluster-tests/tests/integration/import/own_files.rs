@@ -97,7 +97,8 @@ fn servers_of_nginx_become_sites_that_do_the_same() {
             judge.catalog.matches("[[site]]").count(),
             judge.catalog.matches("[[route]]").count()
         ),
-        (3, 0),
+        // The route refuses `/metrics%00`.
+        (3, 1),
         "{}",
         judge.catalog
     );
