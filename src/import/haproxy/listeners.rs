@@ -13,7 +13,14 @@ use crate::output::{
 use crate::source::Directive;
 
 /// The options of `bind` that restrict who can connect, and that listeners lack.
-const RESTRICTIONS: [&str; 5] = ["interface", "namespace", "crl-file", "crt-list", "ca-verify-file"];
+const RESTRICTIONS: [&str; 6] = [
+    "interface",
+    "namespace",
+    "crl-file",
+    "crt-list",
+    "ca-verify-file",
+    "accept-netscaler-cip",
+];
 /// The files beside certificates that are none themselves.
 const OTHER_EXTENSIONS: [&str; 4] = ["key", "issuer", "ocsp", "sctl"];
 
@@ -23,6 +30,7 @@ pub(super) fn addresses<'d>(
     context: &mut HaproxyContext<'_, 'd>,
 ) -> Vec<(SocketAddr, &'d Directive)> {
     let mut addresses: Vec<(SocketAddr, &Directive)> = Vec::new();
+    let mut in_conflict: Vec<SocketAddr> = Vec::new();
     for bind in section.all("bind") {
         for text in bind.arg(0).split(',') {
             if text.starts_with("quic") {
@@ -44,14 +52,36 @@ pub(super) fn addresses<'d>(
             };
             match addresses
                 .iter_mut()
-                .find_map(|(known, _)| Some((joined_address(*known, address)?, known)))
+                .find_map(|(known, first)| Some((joined_address(*known, address)?, known, *first)))
             {
-                Some((joined, known)) => *known = joined,
+                Some((_, known, first)) if admission_options(first) != admission_options(bind) => {
+                    let message = "One listener takes IPv4 and IPv6 of a port, and another bind has other options for \
+                                   it. Both are left out. Write the same options in both.";
+                    context.report.close(bind, message);
+                    in_conflict.push(*known);
+                }
+                Some((joined, known, _)) => *known = joined,
                 None => addresses.push((address, bind)),
             }
         }
     }
+
+    addresses.retain(|(address, _)| {
+        !in_conflict
+            .iter()
+            .any(|other| joined_address(*other, *address).is_some())
+    });
     addresses
+}
+
+/// Returns the options of a `bind` that decide who can connect.
+fn admission_options(bind: &Directive) -> Vec<Option<&str>> {
+    let flags = ["ssl", "accept-proxy"].map(|flag| bind.has_arg(flag).then_some(flag));
+    let with_values = ["verify", "ca-file"].into_iter().chain(RESTRICTIONS);
+    flags
+        .into_iter()
+        .chain(with_values.map(|option| bind.arg_after(option)))
+        .collect()
 }
 
 /// Returns the keys of the listener for a `bind`.
@@ -64,7 +94,7 @@ pub(super) fn listener_keys(
     if RESTRICTIONS.iter().any(|option| bind.has_arg(option)) {
         return Err(context.report.close(
             bind,
-            "Listeners have no interface, namespace, crt-list or revocation list.",
+            "Listeners have no interface, namespace, crt-list, revocation list or NetScaler header.",
         ));
     }
 

@@ -30,7 +30,7 @@ use std::rc::Rc;
 use scope::BlockScope;
 
 use crate::TranslationError;
-use crate::findings::ImportReport;
+use crate::findings::{ImportReport, Note};
 use crate::output::ImportOutput;
 use crate::source::{Directive, SourceFiles, SourceLine};
 
@@ -74,6 +74,12 @@ pub(crate) fn translate(
     };
     let main = complete(parsed.directives, &implied);
     check_counts(&main)?;
+    if main.children.iter().any(|block| block.place == implied) {
+        report.add(Note::of_default(
+            "The file is a part of a configuration. Access rules and other settings of the blocks around it are missing. \
+             To have them, import nginx.conf, or the output of `nginx -T`.",
+        ));
+    }
 
     let main_scope = BlockScope::enter(None, &main, report);
     for block in main.children_named("http").chain(main.children_named("stream")) {

@@ -105,6 +105,19 @@ fn a_missing_root_is_reported_only_if_requests_can_miss_it() {
 }
 
 #[test]
+fn a_part_of_a_configuration_is_named_as_one() {
+    for (text, is_part) in [(SERVER.to_owned(), true), (format!("http {{ {SERVER} }}"), false)] {
+        let result = Folder::with(&[("main", text.as_bytes())]).import(&[]);
+        assert_eq!(
+            result.out.contains("is a part of a configuration"),
+            is_part,
+            "{}",
+            result.out
+        );
+    }
+}
+
+#[test]
 fn files_as_editors_save_them_give_the_same_catalog() {
     for text in [SERVER, FRONTEND] {
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));

@@ -306,3 +306,12 @@ fn a_null_byte_does_not_hide_the_end_of_a_refused_path() {
         }
     }
 }
+
+#[test]
+fn two_binds_of_one_port_with_other_rules_are_unsupported() {
+    let listen = |second: &str| {
+        format!("listen a\nbind :81 ssl crt a.pem\nbind :::81 ssl crt a.pem {second}\nserver a 10.0.0.1:80")
+    };
+    assert!(verdict_on(&listen("v6only"), "bind").0);
+    assert!(!verdict_on(&listen("verify required ca-file ca.pem"), "bind").0);
+}
