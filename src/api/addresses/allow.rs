@@ -28,10 +28,12 @@ const SERVICE: &str = "evenkeel.service";
 const SERVICE_SOCKET: &str = "/run/evenkeel/commands.sock";
 const DROP_IN_PATH: &str = "/etc/systemd/system/evenkeel.service.d/addresses.conf";
 /// The settings of `deploy/systemd/addresses.conf`, which is not part of the published crate.
+///
+/// They name all address families: in a unit that has no such list, this one becomes the whole list.
 const DROP_IN: &str = "[Service]
 AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
-RestrictAddressFamilies=AF_NETLINK AF_PACKET
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
 ";
 
 /// Longest time for `systemctl`, which waits for active requests in a restart.
@@ -219,6 +221,24 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/systemd/addresses.conf");
         let example = fs::read_to_string(path).unwrap();
         assert_eq!(&example[example.find("[Service]").unwrap()..], DROP_IN);
+    }
+
+    #[test]
+    fn each_drop_in_keeps_the_sockets_of_a_unit_without_a_list() {
+        let families_in = |file: &str| {
+            let text = fs::read_to_string(format!("{}/deploy/systemd/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+            let list = text
+                .lines()
+                .find_map(|line| line.strip_prefix("RestrictAddressFamilies="));
+            Vec::from_iter(list.unwrap().split(' ').map(str::to_owned))
+        };
+
+        for file in ["addresses.conf", "commands.conf"] {
+            assert!(
+                families_in(file).starts_with(&families_in("evenkeel.service")),
+                "{file}"
+            );
+        }
     }
 
     #[test]
