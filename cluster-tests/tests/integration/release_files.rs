@@ -109,8 +109,26 @@ fn a_release_has_all_its_files() {
     check_licenses(&workspace, &sbom);
 }
 
+#[test]
+#[ignore = "system: needs python3"]
+fn the_package_of_a_release_candidate_comes_before_its_release() {
+    let workspace = Workspace::new();
+    // A copy of the script reads the version from another file.
+    workspace.sh(
+        r#"echo 'version = "7.1.0-rc.2"' >version.toml
+        sed -e "s|^cd .*dirname.*|cd $SOURCE|" -e "/^version=/s|Cargo.toml|$PWD/version.toml|" "$SOURCE/deploy/package" >copy
+        bash copy --binary program deb"#,
+    );
+
+    let version = workspace.sh("dpkg-deb --field package/evenkeel_7.1.0-rc.2_*.deb Version");
+    assert_eq!(version, "7.1.0~rc.2");
+    workspace.sh(&format!("dpkg --compare-versions '{version}' lt 7.1.0"));
+}
+
 fn check_names_and_checksums(workspace: &Workspace, printed: &str) {
-    let version = workspace.sh("dpkg-deb --field package/*.deb Version");
+    let version = workspace
+        .sh("dpkg-deb --field package/*.deb Version")
+        .replacen('~', "-", 1);
     let name = format!("evenkeel-{version}-{}", std::env::consts::ARCH);
     let deb = format!("evenkeel_{version}_{}.deb", workspace.sh("dpkg --print-architecture"));
     let files = [
