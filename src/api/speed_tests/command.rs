@@ -22,7 +22,7 @@ pub(crate) enum SpeedTestCommand {
     /// Measure nodes or links between peers now, and wait for the results
     #[command(after_help = "\
 `speed_test` of the pool defines what is measured; without it, only the time to connect is measured. Ctrl-C \
-cancels the tests.
+cancels the tests. Exits with 1 if a test fails or does not run.
 
 Examples:
   evenkeel speed-test run us-1 us-2 --size 10MB
@@ -60,7 +60,7 @@ pub(crate) async fn speed_test(command: &SpeedTestCommand, color: bool) -> Resul
 }
 
 /// Runs `evenkeel speed-test run`: shows progress bars while the peer runs the tests, then prints the results. Fails if
-/// any test did not run, or if the connection ends early.
+/// any test has failed or did not run, or if the connection ends early.
 async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), CliError> {
     let targets = &args.operation;
     let request = &args.request;
@@ -89,7 +89,9 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
             "Run the command again, or use another peer with --api.",
         ));
     }
-    if received.not_done_json.is_empty() {
+
+    let has_failure = received.response.results.iter().any(|result| result.failure.is_some());
+    if received.not_done_json.is_empty() && !has_failure {
         Ok(())
     } else {
         Err(CliError::Reported(1))

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::thread;
 
 use cluster_tests::network::Network;
-use cluster_tests::node::TestNode;
+use cluster_tests::node::{Behavior, TestNode};
 
 use super::installation::Installation;
 use super::pages;
@@ -174,9 +174,15 @@ fn start_nodes(network: &Network) -> [TestNode; 2] {
     // The network of floating addresses includes the address for which a peer looks up that route.
     first.ip("address add 192.0.2.2/24 dev wire");
     first.ip("route add 192.0.2.1 via 10.77.0.254");
-    first.within(|| {
+    let nodes = first.within(|| {
         [3_000, 8_000].map(|port| TestNode::start_at("node", SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))))
-    })
+    });
+
+    // The file of speed-tests.md.
+    for node in &nodes {
+        node.set_behavior("/1MB.bin", Behavior::of_target("/bytes/1000000"));
+    }
+    nodes
 }
 
 #[test]

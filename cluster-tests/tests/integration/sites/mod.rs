@@ -4,6 +4,7 @@ mod deploy;
 mod long_form;
 mod mistakes;
 mod names;
+mod speed_test;
 
 use std::io::{Seek, Write};
 use std::process::Command;
