@@ -43,6 +43,7 @@ mod shared_base;
 #[cfg(feature = "simulation")]
 mod simulation;
 mod start_error;
+mod start_page;
 #[cfg(test)]
 pub(crate) mod testing;
 mod trunks;

@@ -9,6 +9,7 @@ use evenkeel_cluster::context::Responses;
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{Cidr, NodeId, RegionName};
+use evenkeel_core::report::Traffic;
 use evenkeel_core::telemetry::failed_requests::FailedRequest;
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
@@ -86,6 +87,9 @@ pub(crate) struct RequestCounters {
     pub(crate) regions: BTreeMap<RegionName, u64>,
     /// Requests and connections by node.
     pub(crate) nodes: BTreeMap<NodeId, u64>,
+    /// Responses with a status of 5xx, and failed attempts, by node. Missing if the peer does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_errors: Option<BTreeMap<NodeId, u64>>,
     /// Missing unless a route of the peer has a cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cache: Option<CacheCounters>,
@@ -130,7 +134,7 @@ impl Handles {
 
         let regions = self.context().traffic.count_by_region(&view).into_iter();
         let nodes = if selection.nodes {
-            count_tries_by_node(&view)
+            count_by_node(&view, |traffic| traffic.tries)
         } else {
             BTreeMap::new()
         };
@@ -144,19 +148,20 @@ impl Handles {
             site_errors,
             regions: regions.map(|(region, traffic)| (region, traffic.tries)).collect(),
             nodes,
+            node_errors: selection.nodes.then(|| count_by_node(&view, |traffic| traffic.errors)),
             cache: view.routes().has_cache().then(|| self.own_cache_counters()),
         }
     }
 }
 
-/// Returns how often this peer has tried each node. Nodes that it never tried are left out.
-fn count_tries_by_node(view: &View) -> BTreeMap<NodeId, u64> {
-    let mut tries_by_node = BTreeMap::new();
+/// Returns one number of the traffic of this peer for each node. Nodes for which it is 0 are left out.
+fn count_by_node(view: &View, select: fn(Traffic) -> u64) -> BTreeMap<NodeId, u64> {
+    let mut counts = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
-        let tries = node.traffic().tries;
-        if tries > 0 {
-            tries_by_node.insert(node.settings().id.clone(), tries);
+        let count = select(node.traffic());
+        if count > 0 {
+            counts.insert(node.settings().id.clone(), count);
         }
     }
-    tries_by_node
+    counts
 }

@@ -46,6 +46,10 @@ pub(crate) struct CheckNodes {
     pub(crate) region: Option<String>,
     /// Peer that runs the checks, or `every` for all peers that monitor the nodes. Default: the peer that responds.
     pub(crate) from: Option<String>,
+    /// In place of checks, send this node `GET /` with the host of its site, from the peer that responds. There is no
+    /// result if its pool gets no HTTP requests, or if only other peers reach it. It allows no other field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) start_page: Option<String>,
 }
 
 impl Operation for CheckNodes {
@@ -79,7 +83,25 @@ impl Operation for CheckNodes {
             Some(id) => CheckOrigin::Peer(find_peer(&call.handles, id)?),
         };
 
-        let (reports, missing_peers) = call.handles.check_now(filter, from).await;
+        let (reports, missing_peers) = match &self.start_page {
+            None => call.handles.check_now(filter, from).await,
+            Some(id) => {
+                let (pool, node) = find_node(&view, id)?;
+                if filter != NodeFilter::default() || from != CheckOrigin::Here {
+                    return Err(ApiError::bad_field(
+                        "start_page",
+                        "it cannot be combined with other fields",
+                    ));
+                }
+
+                let only_node = NodeFilter {
+                    node: Some(node.settings().id.clone()),
+                    ..filter
+                };
+                let report = call.handles.request_start_page(pool.settings(), &only_node).await;
+                (vec![(call.handles.id.clone(), report)], Vec::new())
+            }
+        };
 
         let mut items = Vec::new();
         let mut left_out = 0;

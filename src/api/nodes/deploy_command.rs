@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use super::checks::{CheckNodes, EVERY, NodeCheckResponse};
 use super::deploy_environment::variables;
 use super::deploy_interruption::{Interruptions, stop_command};
+use super::deploy_responses::{Outcomes, StartPage, TrafficVerdict, TrafficWatch, status_in};
 use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, DrainResponse, UndrainNode};
 use super::drain_command::wait_until_drained;
 use super::{GetNode, ListNodes, NodeResponse};
@@ -31,6 +32,8 @@ use crate::api::pools::{GetPool, PoolResponse};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of rounds of health checks in a row that a node has to pass. One would accept a program that ends soon.
 const GOOD_ROUNDS: u32 = 3;
+/// Number of rounds in a row with status 500 for the start page, after which a version counts as broken.
+const BROKEN_ROUNDS: u32 = 5;
 /// Time for a silent peer to confirm a drain, or to be declared dead.
 const SILENT_PEER_WAIT: Duration = Duration::from_secs(20);
 
@@ -38,6 +41,7 @@ const SILENT_PEER_WAIT: Duration = Duration::from_secs(20);
 #[command(after_help = "\
 The command runs on this machine, once for each node, without a shell. Its environment has EVENKEEL_NODE, \
 EVENKEEL_HOST, EVENKEEL_PORT, EVENKEEL_NODE_REGION and EVENKEEL_POOL. When it ends, the old version must have stopped.
+A node fails if it does not become healthy, or if its first visitors get more errors than at other nodes. \
 The first failure ends the deployment, and its node stays drained. The next deployment takes that node first, and \
 skips other drained nodes.
 
@@ -82,23 +86,29 @@ struct Deployment {
     /// The latest run of the command.
     #[serde(skip)]
     command: Option<Child>,
+    /// True if a node must also serve the start page, because its checks would pass a version that only fails.
+    #[serde(skip)]
+    needs_start_page: bool,
+    /// True once enough visitors have shown that the new version works.
+    #[serde(skip)]
+    is_proven: bool,
     #[serde(skip)]
     has_warned_of_redirect: bool,
 }
 
 impl Deployment {
-    /// Warns once if a check has passed with a redirect.
+    /// Warns once if a check has passed with a redirect, and nothing makes up for that.
     fn warn_of_redirect(&mut self, results: &[NodeCheckResponse]) {
-        if self.has_warned_of_redirect {
+        if self.has_warned_of_redirect || self.needs_start_page {
             return;
         }
 
         for NodeCheckResponse { row, .. } in results {
             if let Some(status) = redirect_status(&row.result) {
                 report_progress(format_args!(
-                    "warning: the health check of node {} gets a redirect ({status}), so a version that responds only \
-                     with errors may reach all nodes. Set path, host or forwarded_proto in health so that the check \
-                     gets 200, and add statuses = 200.",
+                    "warning: the health check of node {} gets a redirect ({status}), so only visitors can show that a \
+                     version responds with errors. Set path, host or forwarded_proto in health so that the check gets \
+                     200, and add statuses = 200.",
                     row.node
                 ));
                 self.has_warned_of_redirect = true;
@@ -195,11 +205,8 @@ impl DeployArgs {
         let failed = self.find_failed_nodes(&nodes, deployment).await?;
         nodes.stable_sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
 
-        let has_checks = warn_about_checks(&pool);
-        if let Some(node) = nodes.iter().find(|node| is_usable(node)) {
-            let results = self.check_now(&node.id).await.unwrap_or_default();
-            deployment.warn_of_redirect(&results);
-        }
+        let has_checks = pool.checks.iter().chain([&pool.check]).any(|check| check != "none");
+        self.choose_tests(&pool, deployment).await?;
 
         for (number, NodeResponse { id, .. }) in (1..).zip(&nodes) {
             let report = |step: &str| report_progress(format_args!("[{number}/{}] {id}: {step}", nodes.len()));
@@ -213,8 +220,7 @@ impl DeployArgs {
             self.run_command(&node, deployment).await?;
             report("waiting for health checks");
             self.wait_until_healthy(deployment, has_checks).await?;
-            self.undrain(deployment).await?;
-            report("back in service");
+            self.return_to_service(id, deployment, &report).await?;
             deployment.deployed.push(id.clone());
         }
 
@@ -223,6 +229,84 @@ impl DeployArgs {
                 format_args!("Pool {} has no node to deploy", self.pool),
                 "Name a drained one with --node.",
             ));
+        }
+        Ok(())
+    }
+
+    /// Decides whether nodes must serve the start page. Warns if neither that nor their checks can find a broken version.
+    async fn choose_tests(&self, pool: &PoolResponse, deployment: &mut Deployment) -> Result<(), CliError> {
+        let nodes = self.list_nodes().await?;
+        let mut of_pool = nodes.iter().filter(|node| node.pool == pool.name);
+        let usable = of_pool.clone().find(|node| is_usable(node));
+
+        let results = match usable {
+            Some(node) => self.check_now(&node.id).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let gets_redirect = results.iter().any(|check| redirect_status(&check.row.result).is_some());
+        let mut checks = pool.checks.iter().chain([&pool.check]);
+        let only_connects = checks.all(|check| matches!(check.as_str(), "none" | "tcp" | "tls"));
+        if !only_connects && !gets_redirect {
+            return Ok(());
+        }
+
+        // A start page that already fails with the version in service says nothing about the new one.
+        if let Some(node) = usable.or(of_pool.next()) {
+            let page = StartPage::request(&self.request.api, &node.id).await;
+            deployment.needs_start_page =
+                page == StartPage::Works || (usable.is_none() && page != StartPage::NotRequested);
+        }
+
+        if only_connects && !deployment.needs_start_page {
+            report_progress(format_args!(
+                "warning: pool {} has no check of its responses, and no start page that works, so only visitors can show \
+                 that a version responds with errors. Add a check such as health = {{ type = \"http\", path = \"/health\" }}.",
+                pool.name
+            ));
+        }
+        deployment.warn_of_redirect(&results);
+        Ok(())
+    }
+
+    /// Ends the drains. Until the new version is proven, also watches the responses of the node, and fails if they do.
+    async fn return_to_service(
+        &self,
+        id: &NodeId,
+        deployment: &mut Deployment,
+        report: &impl Fn(&str),
+    ) -> Result<(), CliError> {
+        if deployment.is_proven {
+            self.undrain(deployment).await?;
+            report("back in service");
+            return Ok(());
+        }
+
+        let api = &self.request.api;
+        let has_old_version = |node: &NodeResponse| {
+            node.pool.as_str() == self.pool && node.id != *id && !deployment.deployed.contains(&node.id)
+        };
+        let nodes = self.list_nodes().await?.into_iter();
+        let old_nodes: Vec<NodeId> = nodes.filter(has_old_version).map(|node| node.id).collect();
+        let drained = deployment.drained.clone();
+
+        let watch = TrafficWatch::begin(api).await;
+        self.undrain(deployment).await?;
+        report("back in service, watching its responses");
+
+        match watch.judge(api, id, &old_nodes).await {
+            TrafficVerdict::Works => deployment.is_proven = true,
+            TrafficVerdict::TooFewRequests => {}
+            TrafficVerdict::Fails(Outcomes { requests, errors }) => {
+                // `deploy` drains the nodes in this list after every failure.
+                deployment.drained = drained;
+                return Err(CliError::new(
+                    format_args!(
+                        "Node {id} has failed {errors} of its first {} requests",
+                        requests.max(errors)
+                    ),
+                    "",
+                ));
+            }
         }
         Ok(())
     }
@@ -525,9 +609,27 @@ impl DeployArgs {
         };
         let deadline = sys::now() + self.check_timeout;
         let mut good_rounds = 0;
+        let mut broken_rounds = 0;
 
         loop {
-            match self.check_health(&id, deployment, has_checks).await {
+            let mut round = self.check_health(&id, deployment, has_checks).await;
+            if round.is_ok() && deployment.needs_start_page {
+                let page = StartPage::request(&self.request.api, &id).await;
+                broken_rounds = if page == StartPage::Broken {
+                    broken_rounds + 1
+                } else {
+                    0
+                };
+                round = page.into_result();
+            }
+            if broken_rounds == BROKEN_ROUNDS {
+                return Err(CliError::new(
+                    format_args!("Node {id} responds to GET / with status 500"),
+                    "",
+                ));
+            }
+
+            match round {
                 Ok(()) => good_rounds += 1,
                 Err(_) if sys::now() < deadline => good_rounds = 0,
                 Err(why) => {
@@ -575,31 +677,9 @@ fn has_silent_peer(progress: &DrainResponse) -> bool {
         .any(|peer| !progress.dead_peers.contains(peer))
 }
 
-/// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.
-fn warn_about_checks(pool: &PoolResponse) -> bool {
-    let checks = || pool.checks.iter().chain([&pool.check]);
-    let has_checks = checks().any(|check| check != "none");
-
-    if checks().all(|check| check == "none" || check == "tcp") {
-        report_progress(format_args!(
-            "warning: pool {} has {}, so a version that responds only with errors would reach all nodes. Add \
-             health = {{ type = \"http\", path = \"/health\" }}.",
-            pool.name,
-            if has_checks {
-                "only a TCP check"
-            } else {
-                "no health check"
-            },
-        ));
-    }
-
-    has_checks
-}
-
-/// Returns the status of a redirect in the result of a check, which peers of all versions write as `ok 301 in 2 ms`.
+/// Returns the status of a redirect with which a check has passed.
 fn redirect_status(result: &str) -> Option<u16> {
-    let status = result.strip_prefix("ok ")?.split(' ').next()?.parse().ok()?;
-    (300..400).contains(&status).then_some(status)
+    status_in(result).filter(|status| result.starts_with("ok ") && (300..400).contains(status))
 }
 
 /// Returns `node`, followed by the nodes of other pools that the same command restarts.

@@ -16,6 +16,8 @@ pub(crate) mod deploy_command;
 mod deploy_environment;
 #[cfg(feature = "cli")]
 mod deploy_interruption;
+#[cfg(feature = "cli")]
+mod deploy_responses;
 pub(crate) mod drain;
 #[cfg(feature = "cli")]
 pub(crate) mod drain_command;

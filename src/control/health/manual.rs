@@ -7,8 +7,8 @@ use std::time::Duration;
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{
-    AdminState, Check, CheckName, CheckTarget, Health, Host, Node, NodeId, Pool, PoolName, PostgresRole, RegionName,
-    ReplicationState,
+    AdminState, Check, CheckKind, CheckName, CheckTarget, Health, Host, HttpCheck, Node, NodeId, Pool, PoolName,
+    PostgresRole, RegionName, ReplicationState,
 };
 use evenkeel_core::probe::ProbeReport;
 use evenkeel_core::sys::{self, NameResolver};
@@ -163,7 +163,23 @@ impl ManualChecker {
 
     /// Checks the matching nodes of the view from this peer.
     pub async fn check_nodes(&self, view: &View, filter: &NodeFilter) -> ManualCheckReport {
-        let jobs = select_checks(view, filter);
+        self.run_checks(select_checks(view, filter, Pool::checks_of)).await
+    }
+
+    /// Sends one request to each matching node, at its port for requests, in place of its health checks.
+    pub async fn request_page(&self, view: &View, filter: &NodeFilter, page: &HttpCheck) -> ManualCheckReport {
+        let as_check = |pool: &Pool, _: &Node| {
+            vec![Arc::new(Check {
+                timeout: CHECK_TIMEOUT_MAX,
+                http2: pool.http2,
+                proxy_protocol: pool.proxy_protocol,
+                ..Check::of(CheckKind::Http(page.clone()))
+            })]
+        };
+        self.run_checks(select_checks(view, filter, as_check)).await
+    }
+
+    async fn run_checks(&self, jobs: Vec<ManualCheck>) -> ManualCheckReport {
         let mut left_out = jobs.len().saturating_sub(CHECKS_MAX);
         let mut waiting = jobs.into_iter().take(CHECKS_MAX).enumerate();
         let deadline = sys::now() + TOTAL_TIMEOUT;
@@ -239,7 +255,11 @@ impl ManualChecker {
 }
 
 /// Returns the checks of all nodes that match the filter.
-fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
+fn select_checks(
+    view: &View,
+    filter: &NodeFilter,
+    checks_of: impl Fn(&Pool, &Node) -> Vec<Arc<Check>>,
+) -> Vec<ManualCheck> {
     let fits = |pool: &Pool, node: &Node| !node.is_carried && filter.selects(view, pool, node);
     let mut jobs = Vec::new();
     for pool in view.pools() {
@@ -255,7 +275,7 @@ fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
                     .map(|instance| instance.addresses)
                     .unwrap_or_default();
                 let node = instance.settings();
-                for check in pool.settings().checks_of(node) {
+                for check in checks_of(pool.settings(), node) {
                     jobs.push(ManualCheck {
                         pool: Arc::clone(pool.settings()),
                         node: node.clone(),

@@ -167,7 +167,7 @@ fn drained_nodes_are_skipped_and_the_last_usable_one_needs_force() {
     let drained = || output(&peers[0], "nodes").matches("draining").count();
     let missing = deploy(&peers[0], "--json", &["/no/such/program"]);
     assert!(
-        missing.err.contains("has only a TCP check") && missing.err.contains("Cannot run"),
+        !missing.err.contains("warning") && missing.err.contains("Cannot run"),
         "{}",
         missing.err
     );

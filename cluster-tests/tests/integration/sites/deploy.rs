@@ -69,9 +69,10 @@ fn an_address_that_is_no_plain_word_stops_a_deployment_before_its_first_node() {
 }
 
 #[test]
-fn a_check_that_gets_a_redirect_causes_a_warning_before_the_first_node() {
+fn a_check_that_gets_a_redirect_causes_a_warning_if_there_is_no_start_page() {
     let node = TestNode::start("app");
-    node.set_behavior("*", Behavior::status(307));
+    node.set_behavior("/ready", Behavior::status(307));
+    node.set_behavior("/", Behavior::status(503));
 
     let said = run(&start_site(&node), "deploy a.test -- /bin/true").err;
 

@@ -1,6 +1,7 @@
 //! Sites at one peer: what they stand for, mistakes in them, and the commands that name them.
 
 mod deploy;
+mod deploy_responses;
 mod long_form;
 mod mistakes;
 mod names;
