@@ -78,7 +78,7 @@ impl Operation for GetCache {
     }
 }
 
-/// The responses to remove: those with any of the `urls` and `tags`, those of one `site`, or `all`.
+/// The responses to remove: those with any of the `urls` and `tags`, those of one `site` or `pool`, or `all`.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
@@ -95,10 +95,24 @@ pub(crate) struct PurgeCache {
     /// All responses of the site with this host.
     #[cfg_attr(feature = "cli", arg(long, value_name = "HOST"))]
     site: Option<String>,
+    /// All responses of the sites and routes that use this pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "cli", arg(long))]
+    pool: Option<String>,
     /// All responses of all sites.
     #[serde(default)]
     #[cfg_attr(feature = "cli", arg(long))]
     all: bool,
+}
+
+impl PurgeCache {
+    #[cfg(feature = "cli")]
+    pub(crate) fn from_pool(pool: String) -> Self {
+        Self {
+            pool: Some(pool),
+            ..Self::default()
+        }
+    }
 }
 
 /// The result of a purge. Its status is 202 if a peer was not reached.
@@ -133,7 +147,14 @@ impl Operation for PurgeCache {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let by = call.author()?;
-        let (selectors, warnings) = self.to_selectors(call.handles.view.load().routes())?;
+        let (selectors, warnings) = self.to_selectors(&call.handles.view.load())?;
+        if selectors.is_empty() {
+            return Ok(PurgeResponse {
+                purged: Vec::new(),
+                unreached: Vec::new(),
+                warnings,
+            });
+        }
 
         let report = call.handles.purges.purge(&selectors).await;
         if !report.unreached.is_empty() {
@@ -146,6 +167,7 @@ impl Operation for PurgeCache {
             urls = self.urls.len(),
             tags = self.tags.len(),
             site = self.site,
+            pool = self.pool,
             all = self.all,
             unreached = report.unreached.len(),
             "The cache was purged"

@@ -5,18 +5,19 @@ use std::collections::BTreeSet;
 use axum::http::StatusCode;
 use evenkeel_control::purges::SELECTORS_MAX;
 use evenkeel_core::model::bounds::TARGET_BYTES_MAX;
-use evenkeel_core::model::{HostPattern, Route, parse_typed_host};
-use evenkeel_core::route::{PurgeSelector, Table, host_of, matches_pattern, purge_hash, write_page_name};
+use evenkeel_core::model::{HostPattern, PoolName, Route, parse_typed_host};
+use evenkeel_core::route::{PurgeSelector, host_of, matches_pattern, purge_hash, write_page_name};
 use evenkeel_core::settings::{Switch, shorten};
+use evenkeel_core::view::View;
 
 use super::PurgeCache;
-use crate::api::operation::{ApiError, site_with_host};
+use crate::api::operation::{ApiError, find_pool, site_with_host};
 
 impl PurgeCache {
     /// Returns the selectors, with warnings about those that may select less than they are meant to.
-    pub(super) fn to_selectors(&self, table: &Table) -> Result<(Vec<PurgeSelector>, Vec<String>), ApiError> {
+    pub(super) fn to_selectors(&self, view: &View) -> Result<(Vec<PurgeSelector>, Vec<String>), ApiError> {
         self.check_combination()?;
-        let routes: Vec<&Route> = table.entries().iter().map(|entry| &entry.route).collect();
+        let routes: Vec<&Route> = view.routes().entries().iter().map(|entry| &entry.route).collect();
 
         let mut selectors = Vec::new();
         let mut hosts = BTreeSet::new();
@@ -29,6 +30,13 @@ impl PurgeCache {
             selectors.push(PurgeSelector::Site(purge_hash(site.as_str().as_bytes())));
             hosts.insert(site.to_string());
         }
+        if let Some(pool) = find_pool(view, self.pool.as_deref())? {
+            selectors = select_pool(&routes, &pool)?;
+            if selectors.is_empty() {
+                warnings.push(format!("No site or route has a cache for pool {pool}."));
+            }
+        }
+
         for url in &self.urls {
             let (host, selector) = parse_url(url)?;
             if *url == host {
@@ -52,7 +60,7 @@ impl PurgeCache {
 
     fn check_combination(&self) -> Result<(), ApiError> {
         let count = self.urls.len() + self.tags.len();
-        let kinds = [count > 0, self.site.is_some(), self.all];
+        let kinds = [count > 0, self.site.is_some(), self.pool.is_some(), self.all];
 
         let (message, hint) = match kinds.into_iter().filter(|is_set| *is_set).count() {
             0 => (
@@ -60,8 +68,8 @@ impl PurgeCache {
                 "Name URLs or tags, a site, or all.",
             ),
             2.. => (
-                "A purge of a site or of all cannot be combined with anything else".to_owned(),
-                "Name only URLs and tags, only a site, or only all. A tag applies to all sites.",
+                "A purge of a site, of a pool or of all cannot be combined with anything else".to_owned(),
+                "Name only URLs and tags, only a site, only a pool, or only all. A tag applies to all sites.",
             ),
             _ if count > SELECTORS_MAX => (
                 format!("The purge has {count} URLs and tags, but at most {SELECTORS_MAX} are allowed"),
@@ -76,6 +84,52 @@ impl PurgeCache {
             hint,
         ))
     }
+}
+
+/// Returns the selectors for all responses that the nodes of a pool may have sent. They select more rather than less.
+fn select_pool(routes: &[&Route], pool: &PoolName) -> Result<Vec<PurgeSelector>, ApiError> {
+    let with_cache = routes
+        .iter()
+        .filter(|route| matches!(route.then.cache, Some(Switch::On(_))));
+    let cached_sites: BTreeSet<Option<&str>> = with_cache
+        .map(|route| route.site.as_ref().map(HostPattern::as_str))
+        .collect();
+    // Outside of sites, a route may switch the cache on for any later route, and for the pool of a listener.
+    let may_store_anything = cached_sites.contains(&None);
+
+    let mut sites = BTreeSet::new();
+    let mut hosts = BTreeSet::new();
+    for route in routes
+        .iter()
+        .filter(|route| route.then.pools().any(|used| used == pool))
+    {
+        let has_whole_hosts =
+            !route.when.hosts.is_empty() && route.when.hosts.iter().all(|host| !host.as_str().contains('*'));
+        match &route.site {
+            Some(site) if may_store_anything || cached_sites.contains(&Some(site.as_str())) => {
+                sites.insert(site.as_str());
+            }
+            None if may_store_anything && has_whole_hosts => {
+                hosts.extend(route.when.hosts.iter().map(HostPattern::as_str))
+            }
+            None if may_store_anything => return Ok(vec![PurgeSelector::All]),
+            _ => {}
+        }
+    }
+
+    let count = sites.len() + hosts.len();
+    if count > SELECTORS_MAX || (count == 0 && may_store_anything) {
+        return Ok(vec![PurgeSelector::All]);
+    }
+    let mut selectors = Vec::from_iter(
+        sites
+            .iter()
+            .map(|site| PurgeSelector::Site(purge_hash(site.as_bytes()))),
+    );
+    for host in hosts {
+        selectors.push(parse_url(&format!("{host}/*"))?.1);
+    }
+    Ok(selectors)
 }
 
 fn find_site<'r>(routes: &[&'r Route], text: &str) -> Result<&'r HostPattern, ApiError> {

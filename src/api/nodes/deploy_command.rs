@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use clap::Args;
 use evenkeel_cluster::catalog::WriteReceipt;
 use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, StableSort, Verdict};
@@ -25,7 +26,8 @@ use super::deploy_responses::{Outcomes, StartPage, TrafficVerdict, TrafficWatch,
 use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, DrainResponse, UndrainNode};
 use super::drain_command::wait_until_drained;
 use super::{GetNode, ListNodes, NodeResponse};
-use crate::api::client::{CliError, RequestArgs, format_count, format_duration, report_progress};
+use crate::api::cache::PurgeCache;
+use crate::api::client::{ApiCallError, CliError, RequestArgs, format_count, format_duration, report_progress};
 use crate::api::operation::{is_same_address, join_values};
 use crate::api::pools::{GetPool, PoolResponse};
 
@@ -141,6 +143,14 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
         args.mark_as_failed(node).await;
     }
 
+    // Stored pages name the scripts of the old version, which the nodes no longer have.
+    let purge = if deployment.deployed.is_empty() {
+        Ok(())
+    } else {
+        args.purge_cache().await
+    };
+    let result = result.and(purge);
+
     args.print_result(&deployment, result.as_ref().err())?;
     result.map_err(|error| match drained.first() {
         None => error,
@@ -165,6 +175,44 @@ impl DeployArgs {
         };
         // If this fails too, the next deployment refuses to start, and says how to go on.
         let _ = self.request.api.call(&drain).await;
+    }
+
+    /// Purges the sites of the pool, if they have a cache.
+    async fn purge_cache(&self) -> Result<(), CliError> {
+        let api = &self.request.api;
+        let purge = PurgeCache::from_pool(self.pool.clone());
+        let hint = "If its sites have a cache, run `evenkeel cache purge --site HOST` for each.";
+
+        let reply = match api.try_call(&purge).await {
+            Ok(reply) => reply,
+            // The peer has a version that cannot purge a pool.
+            Err(ApiCallError::Rejected(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY, _)) => {
+                report_progress(format_args!(
+                    "warning: the peer cannot purge pool {}. {hint}",
+                    self.pool
+                ));
+                return Ok(());
+            }
+            // A purge can be repeated without harm.
+            Err(_) => api.call(&purge).await.map_err(|error| {
+                CliError::new(
+                    format_args!("Pool {} is deployed, but not purged: {error}", self.pool),
+                    hint,
+                )
+            })?,
+        };
+
+        let result = reply.read()?;
+        if !result.purged.is_empty() {
+            report_progress("purged the cache of its sites");
+        }
+        if !result.unreached.is_empty() {
+            let peers = join_values(&result.unreached);
+            report_progress(format_args!(
+                "warning: no response from {peers}; a peer applies the purge when it is back"
+            ));
+        }
+        Ok(())
     }
 
     fn print_result(&self, deployment: &Deployment, error: Option<&CliError>) -> Result<(), CliError> {

@@ -136,3 +136,21 @@ fn a_pool_of_another_protocol_gets_no_http_request() {
 
     assert_eq!(node.seen().requests_total, 0);
 }
+
+#[test]
+fn a_deployment_purges_its_own_site_and_no_other() {
+    let other = TestNode::start("other");
+    let cache = "cache = { default = '1h' }";
+    let (nodes, peer) = start_site(&format!(
+        "{cache}\n[[site]]\nhost = 'b.test'\nhttps = false\nnodes = ['{}']\n{cache}",
+        other.address()
+    ));
+    let visit_both = || ["a.test", "b.test"].map(|host| visit(&peer, host, "/page").status);
+    assert_eq!(visit_both(), [200, 200]);
+    other.set_behavior("/page", Behavior::status(410));
+
+    let (result, _) = deploy(&peer, &nodes, "/page", &Behavior::status(410), false);
+
+    assert!(result.status.success() && result.err.contains("purged"), "{result:?}");
+    assert_eq!(visit_both(), [410, 200]);
+}
