@@ -1,4 +1,4 @@
-# Builds the files of a release for x86-64 and Arm. On a tag such as v0.3.0, it pushes the image and creates the release.
+# Builds the files of a release for x86-64 and Arm. On a tag such as v0.4.0, it pushes the image and creates the release.
 # Started by hand on a branch, it publishes nothing: the files are artifacts of the run.
 name: Release
 

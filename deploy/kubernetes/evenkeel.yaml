@@ -93,7 +93,7 @@ spec:
           labelSelector: { matchLabels: { app: evenkeel } }
       containers:
         - name: evenkeel
-          image: evenkeel:0.3.0
+          image: evenkeel:0.4.0
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
