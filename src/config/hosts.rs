@@ -1,19 +1,15 @@
-//! Warnings about the hosts of routes: logins that another host avoids, hosts without a certificate, and hosts of
-//! labels that get no requests.
+//! Warnings about the hosts of routes: hosts without a certificate, and hosts of labels that get no requests.
 
 use std::collections::HashSet;
-use std::{iter, ptr};
 
 use evenkeel_control::discovery::is_route_of_label;
-use evenkeel_core::model::{Catalog, Conditions, FinalAction, HostPattern, PoolName, Route, Scheme};
+use evenkeel_core::model::{Catalog, Conditions, FinalAction, HostPattern, Route, Scheme};
+use evenkeel_core::route::second_ways::OTHER_HOST;
 use evenkeel_core::route::{EndSearch, Table, matches_pattern};
 use evenkeel_core::settings::DocumentReader;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
 use crate::peer::PeerSettings;
-
-/// Stands for the hosts that no route names.
-pub(super) const OTHER_HOST: &str = "other-host.invalid";
 
 /// A way in which HTTP requests arrive. A file with only a catalog has no listeners.
 #[derive(Clone, Copy)]
@@ -53,14 +49,6 @@ impl Entrance<'_> {
     }
 }
 
-/// The pool that gets a request.
-#[derive(Clone, Copy, Eq, Hash, PartialEq)]
-enum ReachedPool<'p> {
-    Named(&'p PoolName),
-    /// The pool of a listener that is not in this file.
-    OfUnknownListener,
-}
-
 /// The routes of a catalog with the ways in which requests reach them.
 struct Hosts<'p> {
     peer: &'p PeerSettings,
@@ -82,9 +70,6 @@ pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &PeerSettings, ta
         other_host,
     };
 
-    hosts.warn_of_avoided_logins(reader, &EndSearch::new(table));
-
-    // A search has a limited number of steps, and the first one may have used them up.
     let search = EndSearch::new(table);
     if let Some(route) = hosts.find_route_that_hides_labels(&search) {
         let message = "it takes the requests for all hosts, so containers with the label evenkeel.host get none; give \
@@ -120,25 +105,6 @@ fn find_entrances(listeners: &[ListenerSettings]) -> Vec<Entrance<'_>> {
 }
 
 impl<'p> Hosts<'p> {
-    /// Warns of logins that a client avoids by asking for another host.
-    fn warn_of_avoided_logins(&self, reader: &mut DocumentReader, search: &EndSearch<'p>) {
-        for (position, route) in self.routes.iter().enumerate() {
-            if !is_protecting(route) {
-                continue;
-            }
-
-            let bypass = self.check_login_for_bypass(search, position);
-            if !search.has_steps_left() {
-                let message = "there are too many routes to check whether other hosts avoid this and later logins";
-                warn_of_route(reader, route, message);
-                return;
-            }
-            if let Some(message) = bypass {
-                warn_of_route(reader, route, message);
-            }
-        }
-    }
-
     /// Warns of hosts that are redirected to HTTPS and have no certificate, at most once for each route.
     fn warn_of_missing_certificates(&self, reader: &mut DocumentReader, search: &EndSearch<'p>) {
         if !self.routes.iter().any(|route| route.is_redirect_to_https()) {
@@ -170,151 +136,11 @@ impl<'p> Hosts<'p> {
         }
     }
 
-    /// Returns a warning if a client can bypass the login of `self.routes[position]`: by asking for a host that the
-    /// login does not cover, the client reaches the same pool.
-    fn check_login_for_bypass(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
-        let login_route = self.routes[position];
-        let login_hosts = login_route.when.named_hosts();
-        // The requests for a dashboard reach no pool.
-        if login_route.then.dashboard.is_some() || login_hosts.is_empty() {
-            return None;
-        }
-
-        let protected = self.find_protected_pools(search, position, &login_hosts);
-        let hosts_of_protected_pools = self
-            .routes
-            .iter()
-            .copied()
-            .filter(|&route| self.forwards_to_any(route, &protected))
-            .flat_map(|route| route.when.named_hosts());
-
-        // Try requests like those that need the login, but at every listener and for other hosts: first a host that no
-        // route names, then the hosts of the routes to the protected pools.
-        let similar_requests = Conditions {
-            any: Vec::new(),
-            listeners: Vec::new(),
-            ..login_route.when.clone()
-        };
-        let needs_login = |host: &HostPattern| login_hosts.iter().any(|pattern| matches_host(pattern, host));
-        iter::once(&self.other_host)
-            .chain(hosts_of_protected_pools)
-            .filter(|host| !needs_login(host))
-            .find_map(|host| self.find_bypass_for_host(search, &similar_requests, host, &protected))
-    }
-
-    fn forwards_to_any(&self, route: &'p Route, pools: &HashSet<ReachedPool<'p>>) -> bool {
-        self.pool_of(route)
-            .is_some_and(|pool| pools.contains(&ReachedPool::Named(pool)))
-    }
-
-    /// Returns the pools that requests for `hosts` reach after they pass the login of `self.routes[position]`.
-    fn find_protected_pools(
-        &self,
-        search: &EndSearch<'p>,
-        position: usize,
-        hosts: &[&HostPattern],
-    ) -> HashSet<ReachedPool<'p>> {
-        let login = self.routes[position];
-        // A request that ends at an earlier route never gets to the login, so its pool does not count as protected.
-        let is_behind_login =
-            |final_route: &Route| self.routes[position..].iter().any(|later| ptr::eq(*later, final_route));
-
-        let mut protected = HashSet::new();
-        for &entrance in &self.entrances {
-            for when in hosts.iter().filter_map(|host| entrance.restrict(&login.when, host)) {
-                for final_route in find_final_routes(search, &when) {
-                    // Without a final route, the request passes all routes and goes to the pool of the listener.
-                    if final_route.is_none_or(is_behind_login)
-                        && let Some(pool) = self.pool_at(entrance, final_route)
-                    {
-                        protected.insert(pool);
-                    }
-                }
-            }
-        }
-        protected
-    }
-
-    /// Returns a warning if requests for `host` that match `when` can reach a `protected` pool without any login.
-    fn find_bypass_for_host(
-        &self,
-        search: &EndSearch<'p>,
-        when: &Conditions,
-        host: &HostPattern,
-        protected: &HashSet<ReachedPool<'p>>,
-    ) -> Option<String> {
-        for &entrance in &self.entrances {
-            let Some(requests) = entrance.restrict(when, host) else {
-                continue;
-            };
-
-            // The search leaves out the requests that match a protecting route.
-            for final_route in search.find(&requests, is_protecting) {
-                if let Some(pool) = self.pool_at(entrance, final_route)
-                    && protected.contains(&pool)
-                {
-                    return Some(self.describe_bypass(host, entrance, final_route, pool));
-                }
-            }
-        }
-        None
-    }
-
-    /// Formats the warning that requests for `host` reach `pool` without a login.
-    fn describe_bypass(
-        &self,
-        host: &HostPattern,
-        entrance: Entrance<'_>,
-        final_route: Option<&Route>,
-        pool: ReachedPool<'_>,
-    ) -> String {
-        let host = if *host == self.other_host {
-            "any other host"
-        } else {
-            host.as_str()
-        };
-        let pool = match pool {
-            ReachedPool::Named(name) => format!("pool \"{name}\""),
-            ReachedPool::OfUnknownListener => "its pool".to_owned(),
-        };
-        let way = match (final_route, entrance.listener) {
-            (Some(route), _) => format!("by route \"{}\"", route.name),
-            (None, Some(listener)) => format!("as the pool of listener \"{}\"", listener.name),
-            (None, None) => "as the pool of the listener".to_owned(),
-        };
-
-        format!(
-            "requests for {host} reach {pool} without this login, {way}; give the site a pool that only this route \
-             leads to, or require the login for the other hosts too"
-        )
-    }
-
-    /// Returns the pool that gets the requests at a final route, or that of the listener if there is no such route.
-    fn pool_at(&self, entrance: Entrance<'p>, end: Option<&'p Route>) -> Option<ReachedPool<'p>> {
-        match (end, entrance.listener) {
-            (Some(route), _) => self.pool_of(route).map(ReachedPool::Named),
-            (None, Some(listener)) if listener.pool.is_none() => None,
-            (None, Some(listener)) => Some(ReachedPool::Named(&listener.pool)),
-            (None, None) => Some(ReachedPool::OfUnknownListener),
-        }
-    }
-
-    /// Returns the pool to which a route forwards.
-    fn pool_of(&self, route: &'p Route) -> Option<&'p PoolName> {
-        let Some(node) = route.then.node() else {
-            return route.then.destination_pool();
-        };
-        let mut nodes = self.catalog.nodes();
-        nodes
-            .find(|(_, candidate)| candidate.id == *node)
-            .map(|(pool, _)| &pool.name)
-    }
-
     /// Returns the final routes that the requests for a host may reach at an entrance.
     fn find_ends(&self, search: &EndSearch<'p>, entrance: Entrance<'_>, host: &HostPattern) -> Vec<Option<&'p Route>> {
         entrance
             .restrict(&Conditions::default(), host)
-            .map(|when| find_final_routes(search, &when))
+            .map(|when| search.find(&when))
             .unwrap_or_default()
     }
 
@@ -363,16 +189,6 @@ impl<'p> Hosts<'p> {
     }
 }
 
-/// Returns all final routes that requests with these conditions may reach; `None` stands for the listener's pool.
-fn find_final_routes<'p>(search: &EndSearch<'p>, when: &Conditions) -> Vec<Option<&'p Route>> {
-    search.find(when, |_| false)
-}
-
 pub(super) fn matches_host(pattern: &HostPattern, host: &HostPattern) -> bool {
     matches_pattern(pattern.as_str().as_bytes(), host.as_str().as_bytes(), true)
-}
-
-/// Returns true if a route lets only some users pass.
-pub(super) fn is_protecting(route: &Route) -> bool {
-    route.then.login.is_some() || route.then.check.is_some()
 }

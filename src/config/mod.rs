@@ -25,6 +25,7 @@ mod finding;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod geoip;
+mod hazards;
 mod hosts;
 pub(crate) mod limit_counts;
 mod listener_parts;
@@ -43,10 +44,10 @@ mod receiver;
 mod reference;
 mod references;
 mod routes;
+mod second_ways;
 mod sections;
 mod settings;
 mod shared;
-mod shared_bypasses;
 mod short_forms;
 mod sites;
 mod skipped_sections;
@@ -65,6 +66,7 @@ pub(crate) use cluster::{PORT as CLUSTER_PORT, reread_key_files};
 pub use evenkeel_core::settings::Setting;
 #[doc(inline)]
 pub use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin, Warning};
+pub(crate) use hazards::{find_hazards, first_at_each_place};
 pub(crate) use loaded::describe_fault;
 pub use loaded::{LoadedSettings, SettingsError};
 #[cfg(feature = "cli")]
@@ -74,7 +76,6 @@ pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub(crate) use program::{ProgramSettings, builder_error, builder_origin, key_error};
 pub use settings::Settings;
 pub(crate) use shared::{ItemSettings, MergedItem, check_shared_keys, read_merged_item, read_shared_items};
-pub(crate) use shared_bypasses::warn_of_shared_bypasses;
 pub(crate) use sites::SitePlaces;
 pub(crate) use skipped_sections::SkippedSection;
 #[doc(hidden)]
@@ -213,6 +214,7 @@ fn warn_of_probable_mistakes(
     let peer = &settings.peer;
 
     catalog_warnings::warn_of_catalog(reader, peer);
+    hazards::warn_of_hazards(reader, peer);
     if kind == FileKind::Settings {
         addresses::warn_of_missing(reader, settings, &sources.machine);
         references::warn_of_unused_sections(reader, peer, is_embedded);

@@ -8,7 +8,7 @@ use evenkeel_core::route::{EndSearch, Table, UnreachableReason, is_only_for_heal
 use evenkeel_core::settings::{DocumentReader, ValueOrigin};
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
-use super::hosts::{is_protecting, matches_host};
+use super::hosts::matches_host;
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
 /// listeners have no suitable requests or respond to them at their `health_path`. Also warns of paths that match fewer
@@ -116,24 +116,37 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, covering_rou
     format!("{} {verbs} all of its requests; {hint}", names.join(" and "))
 }
 
-/// Describes an earlier route that serves some of the requests which `route` protects or refuses.
+/// Describes an earlier route that serves some of the requests which `route` refuses. For the routes that protect
+/// something, that is a second way.
 fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&ListenerName) -> bool) -> Option<String> {
-    let has_requests = |route: &Route| route.when.listeners.is_empty() || route.when.listeners.iter().any(&is_http);
-    let protects = is_protecting(route) || matches!(route.then.end, Some(FinalAction::Refuse(_)));
-    if !route.enabled || !protects || !has_requests(route) {
+    let is_protection = route.guards_content() && !route.is_block_list();
+    if is_protection || !matches!(route.then.end, Some(FinalAction::Refuse(_))) {
         return None;
     }
 
-    let serves = |other: &Route| matches!(other.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
-    let earlier = search
-        .find_bypasses(route)
-        .into_iter()
-        .find(|other| serves(other) && has_requests(other))?;
+    let earlier = *find_earlier_destinations(route, search, is_http).first()?;
     Some(format!(
         "route \"{}\" comes first and serves some of its requests without this protection; give the protection a \
          lower `priority` than that route, or exclude these requests with `not`",
         earlier.name
     ))
+}
+
+/// Returns the earlier routes that serve some of the HTTP requests of `route`, and do not look like exceptions from it.
+pub(super) fn find_earlier_destinations<'t>(
+    route: &Route,
+    search: &EndSearch<'t>,
+    is_http: impl Fn(&ListenerName) -> bool,
+) -> Vec<&'t Route> {
+    let has_requests = |route: &Route| route.when.listeners.is_empty() || route.when.listeners.iter().any(&is_http);
+    if !route.enabled || !has_requests(route) {
+        return Vec::new();
+    }
+
+    let serves = |other: &Route| matches!(other.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
+    let mut earlier = search.find_bypasses(route);
+    earlier.retain(|other| serves(other) && has_requests(other));
+    earlier
 }
 
 /// Returns the listeners to which an enabled route applies; `None` if there are none, or if one is unknown.

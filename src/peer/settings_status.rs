@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use evenkeel_control::problems::Problem;
-use evenkeel_core::model::{Catalog, SiteName};
+use evenkeel_core::model::{Catalog, Hazard, SiteName};
 use evenkeel_core::settings::Warning;
 use evenkeel_core::sys;
 
@@ -22,6 +22,8 @@ pub(crate) struct SettingsStatus {
     pub(crate) problems: Vec<Problem>,
     find_warnings: FindWarnings,
     checked: Mutex<CheckedCatalog>,
+    /// The catalog that was searched for hazards last, with the result.
+    hazards: Mutex<(Weak<Catalog>, Arc<[Hazard]>)>,
 }
 
 /// The catalog that was checked last, with its warnings.
@@ -31,6 +33,16 @@ struct CheckedCatalog {
     /// The names that had imported certificates then.
     imported: Vec<SiteName>,
     warnings: Vec<Warning>,
+}
+
+impl SettingsStatus {
+    /// Returns the settings as if their file had this catalog.
+    pub(crate) fn with_catalog(&self, catalog: &Catalog) -> PeerSettings {
+        PeerSettings {
+            catalog: catalog.clone(),
+            ..self.settings.clone()
+        }
+    }
 }
 
 impl Handles {
@@ -48,8 +60,27 @@ impl Handles {
             problems,
             find_warnings,
             checked: Mutex::default(),
+            hazards: Mutex::default(),
         };
         self.settings.store(Some(Arc::new(status)));
+    }
+
+    /// Returns the hazards that `find` sees in a catalog together with the settings of this peer. Blocks, unless the
+    /// catalog is the same as in the last call.
+    pub(crate) fn catalog_hazards(
+        &self,
+        catalog: &Arc<Catalog>,
+        find: fn(&PeerSettings) -> Vec<Hazard>,
+    ) -> Arc<[Hazard]> {
+        let Some(status) = self.settings.load_full() else {
+            return Arc::default();
+        };
+
+        let mut last = sys::lock(&status.hazards);
+        if !last.0.ptr_eq(&Arc::downgrade(catalog)) {
+            *last = (Arc::downgrade(catalog), find(&status.with_catalog(catalog)).into());
+        }
+        Arc::clone(&last.1)
     }
 
     /// Returns the warnings about a catalog that need the settings of this peer. Blocks, unless the catalog is the same

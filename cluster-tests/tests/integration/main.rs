@@ -61,6 +61,7 @@ mod packages;
 mod postgres_cancel;
 mod priority;
 mod prometheus;
+mod protections;
 mod proxy_protocol;
 mod proxying;
 mod recipes;

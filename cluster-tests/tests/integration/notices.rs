@@ -67,16 +67,8 @@ fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
         ";
     for (routes, expected) in [
         (
-            login("host = 'crm.test'"),
-            "requests for any other host reach pool \"web\" without this login",
-        ),
-        (
-            first.to_owned() + &login(""),
+            first.to_owned() + "[[route]]\nname = 'staff'\nthen.access_log = false\n",
             "it never matches: route \"all\" comes first",
-        ),
-        (
-            format!("{first}when.host = 'crm.test'\n{}", login("path = '/staff/*'")),
-            "without this protection",
         ),
         (
             login("listener = 'wbe'"),

@@ -139,7 +139,8 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
     let form = ada.get(NEW_SITE);
     assert_page(&form, 200, "No certificate is ordered");
     assert!(!form.text().contains("data-refresh"));
-    let node = cluster.node.address().to_string();
+    let wiki = TestNode::start("wiki");
+    let node = wiki.address().to_string();
     let new_site = ada.submit(
         &form,
         &[

@@ -224,17 +224,15 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let current_catalog = api.call(&GetCatalog {}).await?.read()?;
     limit_counts::keep_meaning(&mut backup.catalog, &cluster_state.catalog);
 
-    let diff_request = DiffCatalog {
-        body: CatalogRequest::new(backup.catalog.clone()),
-    };
+    let (compared, has_new_hazards) = compare_with_backup(request, &backup).await?;
     let DiffResponse {
         difference,
         mut warnings,
         ..
-    } = api.call(&diff_request).await?.read_verbatim()?;
-    let put_catalog = PutCatalog {
-        body: CatalogRequest::new(backup.catalog.clone()).with_text(backup.source_text.clone()),
-    };
+    } = compared;
+    let mut body = CatalogRequest::new(backup.catalog.clone()).with_text(backup.source_text.clone());
+    body.restore = has_new_hazards;
+    let put_catalog = PutCatalog { body };
 
     let changes_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
     let changes_catalog = changes_text || !difference.is_empty();
@@ -285,6 +283,24 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     result["changed"] = true.into();
 
     print_restored(request, &backup, result, &unprinted_warnings).await
+}
+
+/// Compares the catalog with that of a backup. Also returns true if the peer takes it only as a restore.
+async fn compare_with_backup(request: &RequestArgs, backup: &Backup) -> Result<(DiffResponse, bool), CliError> {
+    // A peer that refuses no hazards rejects the key `restore`, so it is sent only where it is needed.
+    match request_difference(request, backup, false).await {
+        Ok(compared) => Ok((compared, false)),
+        Err(error) => match request_difference(request, backup, true).await {
+            Ok(compared) => Ok((compared, true)),
+            Err(_) => Err(error),
+        },
+    }
+}
+
+async fn request_difference(request: &RequestArgs, backup: &Backup, restore: bool) -> Result<DiffResponse, CliError> {
+    let mut body = CatalogRequest::new(backup.catalog.clone());
+    body.restore = restore;
+    request.api.call(&DiffCatalog { body }).await?.read_verbatim()
 }
 
 /// Writes the catalog and returns the receipt. Prints the one warning that the preview cannot have.

@@ -14,6 +14,7 @@ mod draft;
 pub(crate) mod edit_command;
 #[cfg(feature = "cli")]
 mod editor;
+pub(crate) mod hazards;
 #[cfg(feature = "cli")]
 mod new_nodes;
 #[cfg(feature = "dashboard")]
@@ -56,7 +57,7 @@ use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
     rfc3339_from_ms, run_blocking,
 };
-use crate::config::{limit_counts, warn_of_shared_bypasses};
+use crate::config::limit_counts;
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -192,6 +193,9 @@ pub(crate) struct CatalogRequest {
     /// True if the text does not fit in the request. The stored text is removed, with a warning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     source_too_large: bool,
+    /// True if `desired` comes from a backup. What needs a decision, such as a second way, is then not refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) restore: bool,
     #[serde(flatten)]
     #[schemars(skip)]
     other: JsonObject,
@@ -203,6 +207,7 @@ impl CatalogRequest {
             desired,
             source_text: None,
             source_too_large: false,
+            restore: false,
             other: JsonObject::new(),
         }
     }
@@ -257,11 +262,12 @@ impl Operation for PutCatalog {
 
     async fn run(mut self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let text = self.body.take_text().await?;
+        let is_restore = self.body.restore;
         let desired = self.body.into_desired(&call.handles)?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
 
-        let headers = call.write_headers()?;
+        let headers = call.write_headers()?.restoring(is_restore);
         replace_catalog(call, headers, CatalogChange::Apply { desired }, text).await
     }
 }
@@ -309,6 +315,7 @@ impl Operation for DiffCatalog {
     type Response = DiffResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let is_restore = self.body.restore;
         let desired = Arc::new(self.body.into_desired(&call.handles)?);
         let applied = call.handles.catalog.applied();
         let deadline = sys::now() + authors::SEARCH_TIME_MAX;
@@ -317,7 +324,7 @@ impl Operation for DiffCatalog {
         let caller = call.caller.clone();
         let current = Arc::clone(&applied);
         let next = Arc::clone(&desired);
-        let review = move || review_catalog(&handles, caller.as_ref(), &current, &next);
+        let review = move || review_catalog(&handles, caller.as_ref(), &current, &next, is_restore);
         let mut response = run_blocking(review).await?.map_err(write_error)?;
 
         if !response.difference.is_empty() {
@@ -333,10 +340,15 @@ fn review_catalog(
     caller: Option<&Caller>,
     applied: &AppliedCatalog,
     desired: &JsonObject,
+    is_restore: bool,
 ) -> Result<DiffResponse, CatalogWriteError> {
     // A catalog that `PUT` would reject has no difference to show.
     let read = applied.check(desired)?;
     shared_changes::check_if_changed(caller, applied, desired)?;
+    let found_hazards = hazards::find(handles, &read.catalog);
+    if !is_restore {
+        hazards::reject_new(handles, applied, &found_hazards)?;
+    }
 
     let state = handles.state();
     let catalog = Arc::new(state.discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
@@ -344,7 +356,7 @@ fn review_catalog(
     let mut warnings = renames::describe_renames(applied, &catalog);
     warnings.extend(format_catalog_warnings(handles, &catalog, &read.warnings));
     shared_changes::remove_outdated_warnings(&mut warnings, applied.catalog.shared(), catalog.shared());
-    warn_of_shared_bypasses(&mut warnings, &catalog);
+    warnings.extend(hazards::format_warnings(&found_hazards));
     warnings.extend(evenkeel_proxy::warn_of_shared_groups(catalog.shared()));
     warnings.extend(shared_changes::describe_removed_webhooks(&applied.catalog, &catalog));
     warnings.extend(PeerSetups::from_state(&state).warn_of_missing_parts(&catalog));

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::{ApiError, ServerErrorCode};
 use crate::api::access::{ApiClient, Caller};
+use crate::api::catalog::hazards;
 use crate::api::catalog::visible::{required_etag, visible_etag};
 use crate::api::problems::own::{describe_missing_pool, describe_missing_role_check};
 use crate::peer::Handles;
@@ -54,6 +55,8 @@ pub(crate) struct WriteHeaders {
     pub(crate) mode: PutMode,
     text: TextChange,
     edit: Option<EditCondition>,
+    /// True if the write restores a backup, which is never refused for its hazards.
+    is_restore: bool,
 }
 
 impl WriteHeaders {
@@ -102,6 +105,7 @@ impl WriteHeaders {
             mode,
             text: TextChange::Keep,
             edit: None,
+            is_restore: false,
         })
     }
 
@@ -189,12 +193,18 @@ impl WriteHeaders {
             mode: PutMode::Replace,
             text: self.text.clone(),
             edit: self.edit,
+            is_restore: self.is_restore,
         }
     }
 
     /// Makes the write set or remove the stored text of the catalog.
     pub(crate) fn with_text(self, text: TextChange) -> Self {
         Self { text, ..self }
+    }
+
+    /// Says whether the write restores a backup.
+    pub(crate) fn restoring(self, is_restore: bool) -> Self {
+        Self { is_restore, ..self }
     }
 
     /// Makes the write an edit, which fails if the catalog has another text than `stored` by now.
@@ -231,6 +241,7 @@ impl WriteHeaders {
             if_match,
             sees_secrets,
             mode,
+            is_restore,
             ..
         } = self;
         let changes_desired_state = change.is_of_desired();
@@ -245,6 +256,10 @@ impl WriteHeaders {
         let error_context = WriteErrorContext::new(&change, mode, sees_secrets);
         let catalog_before = handles.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &catalog_before).map_err(write_error)?;
+        if changes_desired_state && !is_restore {
+            hazards::check_change(handles, &catalog_before, &change).await?;
+        }
+
         let write = CatalogWrite {
             change,
             text,

@@ -11,6 +11,7 @@ use evenkeel_core::settings::Warning;
 use evenkeel_core::view::View;
 use evenkeel_proxy::Protocol;
 
+use crate::api::catalog::hazards;
 use crate::api::operation::rfc3339_from_ms;
 use crate::peer::Handles;
 
@@ -27,6 +28,7 @@ pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
     if let Some(status) = handles.settings.load().as_ref() {
         found.extend(status.problems.clone());
     }
+    found.extend(hazards::find_problems(handles, &applied.catalog));
     found.extend(logins_without_users(handles, view));
     found.extend(missing_passwords(handles));
     found.extend(unreadable_secrets(handles));

@@ -8,10 +8,11 @@ use evenkeel_core::settings::Warning;
 use super::json::{Etag, JsonObject};
 use super::managed::ManagedState;
 use super::replicated_value::CatalogBody;
+use super::resource::{delete_resource, put_resource};
 use super::schema::ParsedCatalog;
 use super::secret::reject_hidden_secrets;
 use super::text::CatalogText;
-use super::write::CatalogWriteError;
+use super::write::{CatalogChange, CatalogWriteError};
 use crate::election::{ElectionStatus, Leadership};
 
 /// The catalog that a peer currently applies, with its source.
@@ -116,6 +117,24 @@ impl AppliedCatalog {
             return revision;
         };
         Revision::new(body.change_number_at(revision.get())).unwrap_or(revision)
+    }
+
+    /// Returns the desired state that an author asks for with a change. Returns `None` if the change fails, leaves the
+    /// desired state as it is, or returns to an earlier one.
+    pub fn newly_written(&self, change: &CatalogChange) -> Option<JsonObject> {
+        let mut desired = self.desired().clone();
+        match change {
+            CatalogChange::Apply { desired: new } => desired.clone_from(new),
+            CatalogChange::Put {
+                name,
+                pool,
+                content,
+                mode,
+            } => put_resource(&mut desired, name, pool.as_deref(), content.clone(), *mode).ok()?,
+            CatalogChange::Delete { name } => delete_resource(&mut desired, name).ok()?,
+            _ => return None,
+        }
+        (desired != *self.desired()).then_some(desired)
     }
 
     /// Checks a document that would replace the current desired state, and returns it with its warnings. Blocks.

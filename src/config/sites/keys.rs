@@ -9,7 +9,7 @@ use evenkeel_core::settings::{
     ValueContent, ValueError, ValueOrigin, inline, integer, list, quote, section,
 };
 
-use self::KeyUse::{Destination, Pool, Protection, Rewrite, Setting};
+use self::KeyUse::{Destination, OfProtections, Pool, Protection, Rewrite, Setting};
 use super::paths::PathScope;
 
 /// The place to which the value of a key is passed on.
@@ -23,12 +23,14 @@ pub(super) enum KeyUse {
     Pool,
     /// A route before all written ones. A longer path replaces the value.
     Protection,
+    /// The routes of the logins, checks and refusals. A longer path replaces the value.
+    OfProtections,
     /// A route before all written ones. A longer path adds its own value, which has the last word.
     Setting,
 }
 
 /// The keys that a site and a path both have, with their texts in the reference.
-const KEYS: [(&str, KeyUse, &str); 30] = [
+const KEYS: [(&str, KeyUse, &str); 32] = [
     (
         "nodes",
         Destination,
@@ -75,6 +77,17 @@ const KEYS: [(&str, KeyUse, &str); 30] = [
         "Lets only users pass who have logged in. Needs HTTPS.",
     ),
     ("check", Protection, "Asks an authorization server about each request."),
+    (
+        "exact_paths",
+        OfProtections,
+        "Lets `login`, `check`, `clients` and `refuse` of a path apply only to that spelling, and not with other \
+         capitals or another last slash.",
+    ),
+    (
+        "second_way",
+        Setting,
+        "Says that its nodes or files are meant to be reached without the protections that they have elsewhere.",
+    ),
     ("rate_limit", Protection, "Limits the number of requests in a period."),
     (
         "connection_limit",

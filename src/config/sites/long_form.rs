@@ -101,6 +101,15 @@ impl<'s> Scope<'s> {
         }
     }
 
+    /// Starts the `then` of a protection, with `exact_paths` of this scope or of the nearest one around it.
+    fn protection_table(&self, all_scopes: &[Self]) -> DocumentTableBuilder<'s> {
+        let mut around = all_scopes
+            .iter()
+            .filter(|outer| outer.path == self.path || outer.path.includes(self.path));
+        let nearest = around.find_map(|outer| outer.keys.used_for(KeyUse::OfProtections).next());
+        self.table().values(nearest)
+    }
+
     /// Returns the name of a pool, route or folder: `shop.example.com_admin__login`. It must never change, because
     /// drains, cookies and histories are known by it.
     fn name(&self, purpose: Purpose) -> String {
@@ -253,7 +262,13 @@ impl LongForm {
         {
             let when = scope.conditions_without(all_scopes, |inner| inner.table.get(key).is_some());
 
-            let mut then = scope.table().value(key, value);
+            let is_limit = !matches!(key, "login" | "check");
+            let table = if is_limit {
+                scope.table()
+            } else {
+                scope.protection_table(all_scopes)
+            };
+            let mut then = table.value(key, value);
             if key == "login"
                 && let Some(roles) = &scope.site.dashboard
             {
@@ -275,14 +290,17 @@ impl LongForm {
                 excluded_clients: Some(clients),
                 ..scope.conditions_without(all_scopes, |inner| inner.table.get(key).is_some())
             };
-            let then = scope.table().number("refuse", 403).build();
+            let then = scope.protection_table(all_scopes).number("refuse", 403).build();
             self.add_route(scope, Purpose::Protection(key), &when, then);
         }
 
         if let Some(status) = scope.keys.table.get("refuse") {
             let when =
                 scope.conditions_without(all_scopes, |inner| inner.used_for(KeyUse::Destination).next().is_some());
-            let then = scope.table().value("refuse", status.clone()).build();
+            let then = scope
+                .protection_table(all_scopes)
+                .value("refuse", status.clone())
+                .build();
             self.add_route(scope, Purpose::Protection("refuse"), &when, then);
         }
     }
@@ -333,7 +351,14 @@ impl LongForm {
         let rewrite = scope.keys.used_for(KeyUse::Rewrite);
         let actions: Vec<_> = destination.into_iter().chain(rewrite).collect();
         if !actions.is_empty() {
-            let then = scope.table().values(actions).build();
+            // An `answer` with an error protects its path.
+            let is_answer = actions.iter().any(|(key, _)| *key == "answer");
+            let table = if is_answer {
+                scope.protection_table(all_scopes)
+            } else {
+                scope.table()
+            };
+            let then = table.values(actions).build();
             self.add_route(scope, Purpose::Destination, &scope.conditions(), then);
         }
     }

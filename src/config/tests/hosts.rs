@@ -27,97 +27,23 @@ fn warnings_with(phrase: &str, sections: &str, routes: &[(&str, &str)]) -> Vec<S
 }
 
 #[test]
-fn a_protected_pool_that_another_host_reaches_gets_a_warning() {
-    let (host, other) = ("host = 'crm.test'", "host = 'old.test'");
-    let (admin, own) = (
-        "host = 'crm.test', path = '/admin/*'",
-        "pool = 'crm', login = { users = 'eve' }",
+fn a_second_way_in_a_settings_file_gets_a_warning() {
+    let routes = [("host = 'crm.test'", LOGIN)];
+    assert_eq!(
+        warnings_with("second way", PLAIN, &routes),
+        [
+            "listener \"plain\": it is a second way to node 10.0.0.1:80: http://ANY-OTHER-HOST/ avoids the login that \
+          route \"r0\" has for http://crm.test/"
+        ]
     );
-    let by_listener = "any other host reach pool \"main\" without this login, as the pool of listener \"plain\"";
-    let by_route = "old.test reach pool \"crm\" without this login, by route \"r1\"";
-    let by_any = "any other host reach pool \"crm\" without this login, by route \"r1\"";
-    let open: [(&[(&str, &str)], &str); 9] = [
-        (&[(host, LOGIN)], by_listener),
-        (&[(admin, LOGIN)], by_listener),
-        (
-            &[("host = '*.crm.test'", "check = { pool = 'crm', path = '/ok' }")],
-            by_listener,
-        ),
-        (
-            &[("any = [{ host = 'a.test' }, { host = 'b.test' }]", LOGIN)],
-            by_listener,
-        ),
-        (&[(host, own), (other, "pool = 'crm'")], by_route),
-        (&[(host, own), (other, "node = 'crm-1'")], by_route),
-        (
-            &[
-                (admin, own),
-                ("host = 'old.test', path = '/admin/users'", "pool = 'crm'"),
-            ],
-            by_route,
-        ),
-        (&[(host, own), ("path = '/crm/*'", "pool = 'crm'")], by_any),
-        (&[(host, LOGIN), ("", "pool = 'crm'")], by_any),
-    ];
-    for (routes, expected) in open {
-        let found = warnings_with("without this login", PLAIN, routes);
-        assert_eq!(found, [format!("route \"r0\": requests for {expected}")], "{routes:?}");
-    }
-    let closed: [&[(&str, &str)]; 10] = [
-        &[(host, own)],
-        &[("", LOGIN)],
-        &[("path = '/admin/*'", LOGIN)],
-        &[(host, LOGIN), (host, "pool = 'crm'")],
-        &[(host, LOGIN), ("not = { host = 'crm.test' }", "refuse = 404")],
-        &[(host, LOGIN), (host, "pool = 'main'"), ("", "refuse = 404")],
-        &[(host, own), (other, own)],
-        &[
-            (host, own),
-            ("path = '/crm/*'", LOGIN),
-            ("path = '/crm/*'", "pool = 'crm'"),
-        ],
-        &[(admin, own), ("host = 'old.test', path = '/hooks/*'", "pool = 'crm'")],
-        // The exception is for the same host, and its pool is not behind the login.
-        &[("host = 'crm.test', path = '/public/*'", "pool = 'main'"), (host, own)],
-    ];
-    for routes in closed {
-        assert_eq!(
-            warnings_with("without this login", PLAIN, routes),
-            [""; 0],
-            "{routes:?}"
-        );
-    }
-}
-
-#[test]
-fn a_login_for_a_host_is_checked_at_every_listener_and_without_any() {
-    let routes = [TO_HTTPS, ("host = 'crm.test'", LOGIN)];
-    let found = warnings_with("without this login", &format!("{PLAIN}{SECURE}"), &routes);
-    assert!(
-        found.len() == 1 && found[0].ends_with("as the pool of listener \"secure\""),
-        "{found:?}"
-    );
-    let found = warnings_with("without this login", "", &routes);
-    assert!(found.len() == 1 && found[0].ends_with("its pool without this login, as the pool of the listener"));
-    // One listener has the pool that the route of another protects.
-    let inner = "[[listener]]\nname = 'inner'\nlisten = '127.0.0.1:8001'\npool = 'crm'\n";
-    let routes = [(
-        "listener = 'plain', host = 'crm.test'",
-        "pool = 'crm', login = { users = 'eve' }",
-    )];
-    let found = warnings_with("without this login", &format!("{PLAIN}{inner}"), &routes);
-    assert!(
-        found.len() == 1 && found[0].ends_with("as the pool of listener \"inner\""),
-        "{found:?}"
-    );
+    assert_eq!(warnings_with("second way", PLAIN, &[("", LOGIN)]), [""; 0]);
 }
 
 #[test]
 fn an_earlier_route_that_serves_protected_requests_gets_a_warning() {
     let (site, admin) = ("host = 'crm.test'", "path = '/admin/*'");
     let sections = format!("{PLAIN}{RELAY}");
-    let find = |routes: &[(&str, &str)]| warnings_with("without this protection", &sections, routes);
-    let expected = "route \"r1\": route \"r0\" comes first and serves some of its requests without this protection";
+    let find = |routes: &[(&str, &str)]| warnings_with("serves some of its requests", &sections, routes).len();
     for (earlier, protected, is_mistake) in [
         (site, admin, true),
         (site, "not.path = '/static/*'", true),
@@ -139,17 +65,17 @@ fn an_earlier_route_that_serves_protected_requests_gets_a_warning() {
     ] {
         for protection in [LOGIN, "check = { pool = 'crm', path = '/ok' }", "refuse = 403"] {
             let (earlier, protected) = ((earlier, "pool = 'crm'"), (protected, protection));
-            let expected = Vec::from_iter(is_mistake.then_some(expected));
+            let expected = usize::from(is_mistake);
             assert_eq!(find(&[earlier, protected]), expected, "{earlier:?} {protected:?}");
-            assert_eq!(find(&[protected, earlier]), [""; 0], "{protected:?} {earlier:?}");
+            assert_eq!(find(&[protected, earlier]), 0, "{protected:?} {earlier:?}");
         }
     }
     assert_eq!(
         find(&[(site, "pool = 'crm', login.users = '*'"), (admin, LOGIN)]),
-        [expected],
+        1,
         "other users"
     );
-    assert_eq!(find(&[TO_HTTPS, (admin, LOGIN)]), [""; 0]);
+    assert_eq!(find(&[TO_HTTPS, (admin, LOGIN)]), 0);
 }
 
 #[test]

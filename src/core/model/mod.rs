@@ -111,6 +111,7 @@ pub use problem_code::{ProblemCode, Severity};
 pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVersion, parse_server_name};
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
+pub use route::{ANY_PAGE, RegexParts};
 pub use route::{
     Actions, CachePolicy, ClientPattern, Conditions, ConnectionLimit, CookieFlags, CopiedField, DashboardRoles,
     DomainPattern, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue, FinalAction, FixedResponse, Forward,

@@ -89,6 +89,7 @@ problem_codes! {
     DiscoveryFailing = "discovery_failing",
     ListFailing = "list_failing",
     CatalogWarning = "catalog_warning",
+    SecondWay = "second_way",
     ReloadRejected = "reload_rejected",
     RestartDue = "restart_due",
     SharedSettingUnused = "shared_setting_unused",

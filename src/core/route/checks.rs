@@ -297,16 +297,20 @@ impl ConditionChecks {
                 let region = facts.destination().and_then(|to| to.exit_region.as_ref());
                 region.is_some_and(|region| list_items(&self.regions, list).contains(region))
             }
-            ConditionCheck::Time(list) => {
+            ConditionCheck::Time(list) => facts.assumed_chance().unwrap_or_else(|| {
                 let now = facts.now();
                 list_items(&self.times, list).iter().any(|window| window.holds(now))
-            }
+            }),
             ConditionCheck::Any(list) => self.any_group_holds(list, facts, rng),
-            ConditionCheck::Not(list) => !self.any_group_holds(list, facts, rng),
-            ConditionCheck::Share(position) => {
+            ConditionCheck::Not(list) => match facts.as_written() {
+                // An exception opens only the spelling that it names.
+                Some(written) => !self.any_group_holds(list, written, rng),
+                None => !self.any_group_holds(list, facts, rng),
+            },
+            ConditionCheck::Share(position) => facts.assumed_chance().unwrap_or_else(|| {
                 let (share, seed) = self.shares[position as usize];
                 is_in_share(share, facts.client(), seed, rng)
-            }
+            }),
         }
     }
 
@@ -367,6 +371,16 @@ impl ConditionChecks {
                 memmem::find(value, part.as_bytes()).is_some()
             })
         })
+    }
+}
+
+impl Conditions {
+    /// Returns whether a path is among those that the conditions name, whatever `not` leaves out.
+    pub(super) fn includes_path(&self, path: &[u8]) -> bool {
+        let matches = |pattern: &PathPattern| glob::matches_pattern(pattern.as_str().as_bytes(), path, false);
+        (self.paths.is_empty() || self.paths.iter().any(matches))
+            && self.path_regex.as_ref().is_none_or(|regex| regex.is_match(path))
+            && (self.any.is_empty() || self.any.iter().any(|when| when.includes_path(path)))
     }
 }
 

@@ -63,6 +63,90 @@ pub trait RequestFacts {
     fn client_certificate(&self) -> Option<&[u8]> {
         None
     }
+    /// Returns the request as the client has written it, if this is the same with another spelling of its path.
+    fn as_written(&self) -> Option<&dyn RequestFacts> {
+        None
+    }
+    /// Returns the result of all conditions on a share or a time, if this is no real request.
+    fn assumed_chance(&self) -> Option<bool> {
+        None
+    }
+}
+
+/// A request with another path, for the conditions of routes.
+pub(super) struct AtPath<'a> {
+    facts: &'a dyn RequestFacts,
+    path: &'a [u8],
+    is_respelled: bool,
+}
+
+impl<'a> AtPath<'a> {
+    pub(super) fn new(facts: &'a dyn RequestFacts, path: &'a [u8]) -> Self {
+        Self {
+            facts,
+            path,
+            is_respelled: false,
+        }
+    }
+
+    /// Creates a request for which `not` still compares the path of `facts`.
+    pub(super) fn respelled(facts: &'a dyn RequestFacts, path: &'a [u8]) -> Self {
+        Self {
+            is_respelled: true,
+            ..Self::new(facts, path)
+        }
+    }
+}
+
+impl RequestFacts for AtPath<'_> {
+    fn head(&self) -> Option<RequestTarget<'_>> {
+        let path = self.path;
+        self.facts.head().map(|head| RequestTarget { path, ..head })
+    }
+
+    fn as_written(&self) -> Option<&dyn RequestFacts> {
+        self.is_respelled.then_some(self.facts)
+    }
+
+    fn listener(&self) -> &ListenerName {
+        self.facts.listener()
+    }
+
+    fn scheme(&self) -> Scheme {
+        self.facts.scheme()
+    }
+
+    fn server_name(&self) -> Option<&[u8]> {
+        self.facts.server_name()
+    }
+
+    fn client(&self) -> IpAddr {
+        self.facts.client()
+    }
+
+    fn is_listed(&self, list: &ListName) -> bool {
+        self.facts.is_listed(list)
+    }
+
+    fn has_claim(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        self.facts.has_claim(name, is_it)
+    }
+
+    fn region(&self) -> Option<&RegionName> {
+        self.facts.region()
+    }
+
+    fn now(&self) -> Timestamp {
+        self.facts.now()
+    }
+
+    fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        self.facts.has_field(name, is_it)
+    }
+
+    fn assumed_chance(&self) -> Option<bool> {
+        self.facts.assumed_chance()
+    }
 }
 
 /// Returns whether one of the patterns matches the client of a request.

@@ -8,6 +8,9 @@
 //! `compare/` compares the conditions of two routes, and `table/unreachable.rs` uses it to find routes that never
 //! match. `config/routes.rs` warns about these. `earlier.rs` determines which routes earlier connections may have
 //! taken.
+//!
+//! `protections/` says what protects the page or the file that a request gets after `rewrites.rs`, and `second_ways/`
+//! searches a catalog for requests that avoid a protection.
 
 mod cache_outcome;
 mod checks;
@@ -17,11 +20,14 @@ mod facts;
 mod glob;
 mod maintenance;
 pub mod path;
+pub mod protections;
 mod purge;
 pub mod query;
 mod ranges;
 pub mod readings;
 mod render;
+pub mod rewrites;
+pub mod second_ways;
 mod table;
 mod trie;
 

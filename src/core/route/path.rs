@@ -3,6 +3,11 @@
 
 use std::borrow::Cow;
 
+/// The file that a request for a folder gets.
+pub const INDEX: &str = "index.html";
+/// The endings of compressed files beside their original: zstd, Brotli and gzip.
+pub const COMPRESSED_ENDINGS: [&str; 3] = [".zst", ".br", ".gz"];
+
 /// Returns the path of a request target, without the query.
 pub fn without_query(target: &[u8]) -> &[u8] {
     memchr::memchr(b'?', target).map_or(target, |question| &target[..question])
@@ -131,6 +136,48 @@ pub fn encode(path: &[u8], out: &mut Vec<u8>) {
             out.extend_from_slice(&[b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
         }
     }
+}
+
+/// Returns a normalized path in the form in which it can be sent.
+pub fn to_encoded(path: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(path.len());
+    encode(path, &mut encoded);
+    encoded
+}
+
+pub(super) fn has_capitals(path: &[u8]) -> bool {
+    path.iter().any(u8::is_ascii_uppercase)
+}
+
+/// Returns `/a/` for `/a`, and `/a` for `/a/`. The root has no other form.
+pub(super) fn with_other_end(path: &[u8]) -> Option<Vec<u8>> {
+    match path.strip_suffix(b"/") {
+        Some([]) => None,
+        Some(rest) => Some(rest.to_vec()),
+        None => Some([path, b"/"].concat()),
+    }
+}
+
+/// Returns true if two normalized paths differ at most in their capitals and in a last slash.
+pub(super) fn is_same_page(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|path| path.strip_suffix(b"/").unwrap_or(path));
+    one.eq_ignore_ascii_case(other)
+}
+
+/// Returns the normalized path of the file for a request target.
+pub fn file_path(target: &[u8]) -> Cow<'_, [u8]> {
+    let mut file = normalize(without_query(target));
+    if file.ends_with(b"/") {
+        file.to_mut().extend_from_slice(INDEX.as_bytes());
+    }
+    file
+}
+
+/// Returns the path of the original, if this is the path of a compressed copy.
+pub(super) fn original_of(file: &[u8]) -> Option<&[u8]> {
+    COMPRESSED_ENDINGS
+        .iter()
+        .find_map(|ending| file.strip_suffix(ending.as_bytes()))
 }
 
 #[cfg(test)]

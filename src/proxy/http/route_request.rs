@@ -3,7 +3,7 @@
 use evenkeel_core::login::Claims;
 use evenkeel_core::model::TemplateVariable::RequestId;
 use evenkeel_core::model::{FieldValue, Redirect, Route, Template, TemplateSegment};
-use evenkeel_core::route::render_url;
+use evenkeel_core::route::{host_of, render_url};
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
@@ -35,7 +35,14 @@ impl RoutingResult {
                 origin,
                 geo,
             };
-            Self::match_routes(routing, listener, request, claims, &mut worker.rng.borrow_mut())
+            let routed = Self::match_routes(routing, listener, request, claims, &mut worker.rng.borrow_mut());
+
+            // The application cannot tell at which of its paths a check has set these headers.
+            let host = host_of(&request.authority);
+            for name in view.routes().find_unchecked_fields(&routed.decision, host) {
+                request.fields.remove_field_and_variants(name.as_str().as_bytes());
+            }
+            routed
         })
     }
 }

@@ -80,7 +80,7 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
     ] {
         assert_eq!(site.get(0, path, &fields).status, status, "{path} {fields}");
     }
-    assert!(site.app.seen().requests.is_empty() && !site.peers[0].log().contains("without this login"));
+    assert!(site.app.seen().requests.is_empty() && !site.peers[0].log().contains("second way"));
     assert!(
         !site
             .get(0, "/ui/sites/shop.test", &vera)

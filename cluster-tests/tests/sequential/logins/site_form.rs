@@ -2,6 +2,7 @@
 
 use cluster_tests::chromium::{Chromium, Key, Tab};
 use cluster_tests::network;
+use cluster_tests::node::TestNode;
 use cluster_tests::turns::run_beside_others;
 
 use super::{PASSWORD, Site};
@@ -34,7 +35,9 @@ fn ten_clicks_lead_from_the_login_to_a_site_with_https_and_a_password() {
         let _isolation = network::isolate();
         let browser = Chromium::start();
         let axe = accessibility_checker();
-        let site = Site::start(1, DASHBOARD);
+        let mut site = Site::start(1, DASHBOARD);
+        // The pool of the listeners would be a second way to their own node.
+        let _of_listeners = std::mem::replace(&mut site.app, TestNode::start("the wiki"));
         site.set_password("ada", PASSWORD);
 
         // The keyboard only types text, so each other step counts.

@@ -339,6 +339,7 @@ fn catalog() -> String {
 
         [[site]]
         host = 'secure.test'
+        second_way = true
         https = true
         nodes.eu = ['127.0.0.1:{STEADY}']
 
@@ -359,6 +360,7 @@ fn catalog() -> String {
 
         [[site]]
         host = 'world.test'
+        second_way = true
         nodes = {{ eu = {world_eu:?}, us = ['127.0.0.1:{STEADY}'] }}
 
         [[site]]

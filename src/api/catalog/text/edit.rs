@@ -158,7 +158,7 @@ impl EditText {
             .plan_edit(&self.base, &self.source)
             .map_err(|errors| invalid_edit(&errors))?;
 
-        let review = review_catalog(handles, caller, applied, &plan.desired)
+        let review = review_catalog(handles, caller, applied, &plan.desired, false)
             .map_err(|error| locate_errors(error, &plan, &self.source))?;
         for warning in &review.warnings {
             plan.warnings.push(plan.sites.reword(warning));

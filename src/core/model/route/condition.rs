@@ -152,6 +152,36 @@ impl Conditions {
         !(self.hosts.is_empty() && self.server_names.is_empty()) || self.any.iter().any(Self::names_hosts)
     }
 
+    /// Returns whether the conditions name paths that match, and not only such that do not.
+    pub fn names_paths(&self) -> bool {
+        let has_patterns = !self.paths.is_empty() && self.paths.iter().all(|path| path.as_str() != "/*");
+        has_patterns || self.path_regex.is_some() || self.any.iter().any(Self::names_paths)
+    }
+
+    /// Returns the clients that the conditions leave out, and that a refusal therefore permits.
+    pub fn permitted_clients(&self) -> Vec<&ClientPattern> {
+        let own = self.not.iter().flat_map(|when| &when.clients);
+        own.chain(self.any.iter().flat_map(Self::permitted_clients)).collect()
+    }
+
+    /// Returns whether the conditions leave out some clients.
+    pub fn permits_clients(&self) -> bool {
+        self.not.iter().any(|when| !when.clients.is_empty()) || self.any.iter().any(Self::permits_clients)
+    }
+
+    /// Returns whether the outermost conditions match only some of those who ask for the same page.
+    pub fn selects_visitors(&self) -> bool {
+        !(self.headers.is_empty()
+            && self.cookies.is_empty()
+            && self.queries.is_empty()
+            && self.claims.is_empty()
+            && self.user_agents.is_empty()
+            && self.clients.is_empty()
+            && self.regions.is_empty()
+            && self.times.is_empty()
+            && self.share.is_none())
+    }
+
     /// Returns whether the outermost conditions compare something that only the clients of proxy listeners have.
     pub fn needs_destination(&self) -> bool {
         !(self.domains.is_empty() && self.ports.is_empty() && self.exit_regions.is_empty())

@@ -13,6 +13,7 @@ mod login;
 mod mistaken_regex;
 mod path_regex;
 mod pattern;
+mod regex_parts;
 mod rewrite;
 mod share;
 mod subrequest;
@@ -35,6 +36,7 @@ pub use login::{IdentityFields, Login};
 pub use path_regex::{PathCaptures, PathRegex, RegexError};
 pub(super) use pattern::site_key;
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};
+pub use regex_parts::{ANY_PAGE, RegexParts};
 pub use rewrite::{PrefixRewrite, RegexRewrite, Rewrite};
 pub use share::{Percent, ShareBasis, TrafficShare};
 pub use subrequest::{CopiedField, ExternalAuth, Mirror};
@@ -129,6 +131,19 @@ impl Route {
     /// Returns true if the route is enabled, and depends on who the user is.
     pub fn needs_identity(&self) -> bool {
         self.enabled && (self.then.login.is_some() || self.when.needs_claims())
+    }
+
+    /// Returns true if the route protects what later routes serve. A refusal of all that is left does not.
+    pub fn guards_content(&self) -> bool {
+        let Self { when, then, .. } = self;
+        let asks_for_user = (then.login.is_some() || then.check.is_some()) && then.dashboard.is_none();
+        asks_for_user || (then.rejects() && (when.names_paths() || when.permits_clients()))
+    }
+
+    /// Returns true if the route refuses some visitors, and lets all others pass.
+    pub fn is_block_list(&self) -> bool {
+        let is_in_alternatives = !self.when.any.is_empty() && self.when.any.iter().all(Conditions::selects_visitors);
+        self.then.rejects() && (self.when.selects_visitors() || is_in_alternatives)
     }
 
     /// Returns true if the route redirects to the same host with HTTPS.

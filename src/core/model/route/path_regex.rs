@@ -3,10 +3,11 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
+use super::regex_parts::RegexParts;
 use crate::model::bounds::{REGEX_BYTES_MAX, REGEX_MEMORY_BYTES_MAX, REGEXES_MAX};
 use crate::settings::{Field, SettingType, Text, check_length};
 
@@ -18,7 +19,7 @@ const EXPRESSION: Text<String> = Text::new(
 
 /// A regular expression for a normalized path.
 #[derive(Clone, Debug)]
-pub struct PathRegex(Arc<Regex>);
+pub struct PathRegex(Arc<Regex>, Arc<OnceLock<RegexParts>>);
 
 /// The reason why a text is not a valid regular expression for paths.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -80,6 +81,11 @@ impl PathRegex {
         self.0.captures(path).map(PathCaptures)
     }
 
+    /// Returns the syntax tree, which only the expressions of protections and rewrites need.
+    pub fn parts(&self) -> &RegexParts {
+        self.1.get_or_init(|| RegexParts::parse(self.as_str()))
+    }
+
     /// Returns the number of groups in parentheses.
     pub fn group_count(&self) -> usize {
         self.0.captures_len() - 1
@@ -122,7 +128,7 @@ impl FromStr for PathRegex {
             .dfa_size_limit(REGEX_MEMORY_BYTES_MAX)
             .build();
         match compiled {
-            Ok(regex) => Ok(Self(Arc::new(regex))),
+            Ok(regex) => Ok(Self(Arc::new(regex), Arc::default())),
             Err(regex::Error::CompiledTooBig(_)) => Err(RegexError::TooLarge),
             Err(error) => {
                 // The lines before the last one repeat the expression.

@@ -112,6 +112,11 @@ impl Rewrite {
         }
     }
 
+    /// Returns true if all paths that it changes get the same new path.
+    pub fn has_fixed_result(&self) -> bool {
+        matches!(self, Self::Regex(rewrite) if rewrite.to.last_group().is_none())
+    }
+
     /// Returns the beginning that all new paths share, percent-encoded.
     pub fn new_beginning(&self) -> &str {
         match self {

@@ -149,7 +149,7 @@ fn is_user_agent_within(narrower: &Arc<str>, wider: &Arc<str>) -> bool {
     memmem::find(narrower.as_bytes(), wider.as_bytes()).is_some()
 }
 
-fn is_range_within(narrower: &ClientPattern, wider: &ClientPattern) -> bool {
+pub(super) fn is_range_within(narrower: &ClientPattern, wider: &ClientPattern) -> bool {
     match (narrower, wider) {
         (ClientPattern::Range(narrower), ClientPattern::Range(wider)) => {
             let (first, last) = narrower.bounds();

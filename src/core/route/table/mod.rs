@@ -3,16 +3,22 @@
 //! Routes are identified by their position in the order in which they are checked: by priority, then as configured. The
 //! lists of candidates for a request are in that order and are merged.
 
+mod checked_fields;
+mod host_routes;
 mod possible_ends;
+mod spellings;
 mod unreachable;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+pub(super) use host_routes::HostRoutes;
 pub use possible_ends::EndSearch;
 pub use unreachable::{UnreachableReason, is_only_for_health_path};
 
+use self::checked_fields::checked_fields;
+use self::spellings::Spellings;
 use super::cache_outcome::CacheCounts;
 use super::checks::{ChecksBuilder, ConditionChecks, IndexedConditions, ListRange};
 use super::earlier::MatchFrequency;
@@ -20,7 +26,8 @@ use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
 use crate::model::{
-    CachePolicy, FieldName, FinalAction, HostPattern, ListenerName, PathPattern, PrefixRewrite, Route, StaticFiles,
+    Actions, CachePolicy, Conditions, FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Route,
+    StaticFiles,
 };
 use crate::settings::Switch;
 use crate::sys::Rng;
@@ -48,8 +55,12 @@ pub struct Table {
     shared_routes: Vec<u32>,
     /// Listeners with one of `tcp_routes` that compares the server name.
     with_server_names: HashSet<ListenerName>,
-    /// Routes whose rewrite may lead to a static file, by their hosts alone.
-    file_rewrites: HostIndex,
+    with_rewrites: HostRoutes,
+    with_guards: HostRoutes,
+    with_checked_fields: HostRoutes,
+    /// The headers that any check sets.
+    checked_fields: Vec<FieldName>,
+    spellings: Spellings,
     has_passthrough: bool,
     has_protections: bool,
     /// The headers in which logins name the user; empty if no route has a login.
@@ -78,6 +89,8 @@ pub struct RouteEntry {
     /// Hash of the route's name, which is the same at every peer. Makes different routes select different shares of
     /// clients.
     seed: u64,
+    /// Position of the route in its table.
+    position: u32,
     /// Number of requests that the route's limits rejected since the peer started or the route was added.
     pub limited: Arc<LimitRejections>,
     /// The requests for which this was the last matching route of its site, since the same time.
@@ -102,6 +115,34 @@ impl RouteEntry {
     /// changed.
     pub fn name_hash(&self) -> u64 {
         self.seed
+    }
+
+    pub(super) fn position(&self) -> u32 {
+        self.position
+    }
+
+    /// Returns the route with only its login and its check, for requests that must not get its other settings.
+    #[must_use]
+    pub fn to_protection(&self) -> Self {
+        let route = Route {
+            name: self.route.name.clone(),
+            site: None,
+            priority: self.route.priority,
+            enabled: true,
+            when: Conditions::default(),
+            then: Actions {
+                login: self.route.then.login.clone(),
+                check: self.route.then.check.clone(),
+                ..Actions::default()
+            },
+        };
+        Self {
+            route,
+            limited: Arc::clone(&self.limited),
+            site_counts: Arc::clone(&self.site_counts),
+            cache_counts: None,
+            ..*self
+        }
     }
 }
 
@@ -166,6 +207,11 @@ impl RouteDecision {
         self.before.iter().chain(&self.end)
     }
 
+    /// Returns true if the request is meant to lack the protections that its destination has on other ways.
+    pub fn is_second_way(&self) -> bool {
+        self.entries().rev().find_map(|entry| entry.route.then.second_way) == Some(true)
+    }
+
     /// Returns the settings for static files, if the final action serves such files.
     pub fn files(&self) -> Option<&StaticFiles> {
         match &self.end.as_ref()?.route.then.end {
@@ -227,6 +273,22 @@ struct HostIndexBuilder {
 }
 
 impl HostIndexBuilder {
+    /// Adds a route under each combination of these hosts and paths. An empty list stands for all.
+    fn add(&mut self, hosts: &[HostPattern], paths: &[PathPattern], route_index: u32) {
+        if hosts.is_empty() {
+            self.add_for_any_host(paths, route_index);
+        }
+        for host in hosts {
+            match HostKey::from_pattern(host) {
+                HostKey::Exact(host) => self.add_for_host(host, paths, route_index),
+                HostKey::Below(ending) | HostKey::Checked(Some(ending)) => {
+                    self.add_for_host_ending(ending, paths, route_index);
+                }
+                HostKey::Checked(None) => self.add_for_any_host(paths, route_index),
+            }
+        }
+    }
+
     fn add_for_any_host(&mut self, paths: &[PathPattern], route_index: u32) {
         add_paths(self.any.get_or_insert_default(), b"", paths, route_index);
     }
@@ -335,7 +397,6 @@ struct TableBuilder {
     tcp_routes: HashMap<ListenerName, Vec<u32>>,
     shared_routes: Vec<u32>,
     with_server_names: HashSet<ListenerName>,
-    file_rewrites: HostIndexBuilder,
     last_version: u64,
 }
 
@@ -372,6 +433,7 @@ impl TableBuilder {
             cache_counts: has_cache.then(|| previous_cache_counts.unwrap_or_default()),
             route: route.clone(),
             seed,
+            position: route_index,
             limited: previous.map_or_else(Arc::default, |entry| Arc::clone(&entry.limited)),
             site_counts: previous.map_or_else(Arc::default, |entry| Arc::clone(&entry.site_counts)),
         }));
@@ -385,12 +447,6 @@ impl TableBuilder {
             }
         } else {
             add_to_index(&mut self.all_listeners, route, indexed, route_index);
-        }
-
-        let may_lead_to_files = matches!(route.then.end, None | Some(FinalAction::Files(_)));
-        if route.then.rewrite.is_some() && may_lead_to_files {
-            let without_path = IndexedConditions { path: false, ..indexed };
-            add_to_index(&mut self.file_rewrites, route, without_path, route_index);
         }
     }
 
@@ -412,15 +468,24 @@ impl TableBuilder {
         }
     }
 
-    fn build(self) -> Table {
+    fn build(mut self) -> Table {
         let has_passthrough = self.headers.iter().any(|header| header.is_passthrough);
         let has_protections = self.entries.iter().any(|entry| entry.route.then.protects());
         let has_cache = self.entries.iter().any(|entry| entry.cache_counts.is_some());
         let logins = self.entries.iter().filter_map(|entry| entry.route.then.login.as_ref());
         let identity_fields: HashSet<FieldName> = logins.flat_map(|login| login.fields.names()).cloned().collect();
 
+        let routes = self.entries.iter().map(|entry| &entry.route);
+        let checked: HashSet<FieldName> = routes.flat_map(checked_fields).cloned().collect();
+        let spellings = Spellings::new(&self.entries, &mut self.checks);
+
         let by_listener = self.by_listener.into_iter().map(|(name, hosts)| (name, hosts.build()));
         Table {
+            with_rewrites: HostRoutes::new(&self.entries, |route| route.then.rewrite.is_some()),
+            with_guards: HostRoutes::new(&self.entries, Route::guards_content),
+            with_checked_fields: HostRoutes::new(&self.entries, |route| checked_fields(route).next().is_some()),
+            checked_fields: checked.into_iter().collect(),
+            spellings,
             entries: self.entries.into(),
             headers: self.headers.into(),
             checks: self.checks.build(),
@@ -429,7 +494,6 @@ impl TableBuilder {
             tcp_routes: self.tcp_routes,
             shared_routes: self.shared_routes,
             with_server_names: self.with_server_names,
-            file_rewrites: self.file_rewrites.build(),
             has_passthrough,
             has_protections,
             identity_fields: identity_fields.into_iter().collect(),
@@ -502,11 +566,16 @@ impl Table {
         self.find_until(facts, rng, |_| true)
     }
 
-    /// Finds routes like [`Self::find`], but goes on after those that reject the request. The last route then shows
-    /// what they protect.
-    pub fn find_past_rejections<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
-        self.find_until(facts, rng, |route_index| {
-            !self.entries[route_index as usize].route.then.rejects()
+    pub(super) fn route_at(&self, position: u32) -> &Route {
+        &self.entries[position as usize].route
+    }
+
+    /// Finds routes like [`Self::find`], but goes on after the refusals of certain paths and clients. The last route
+    /// then shows what they protect.
+    pub(super) fn find_past_rejections<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
+        self.find_until(facts, rng, |position| {
+            let route = self.route_at(position);
+            !(route.then.rejects() && (route.guards_content() || route.is_block_list()))
         })
     }
 
@@ -527,19 +596,14 @@ impl Table {
             .find_map(|route| route.site.as_ref())
     }
 
-    /// Returns the rewrites of prefixes through which requests for a host may get static files. Other conditions are
-    /// not checked.
-    pub fn file_rewrites(&self, host: &[u8]) -> Vec<&PrefixRewrite> {
-        let mut buffer = [0; HOST_BYTES_MAX];
-        let host = reverse_host(host, &mut buffer);
-        let mut lists = CandidateLists::default();
-        self.file_rewrites
-            .visit_candidates(host, b"/", &mut |route_indexes| lists.add(route_indexes));
+    /// Returns the routes with a rewrite that requests for a host may match. Other conditions are not checked.
+    pub(super) fn find_rewriting_routes(&self, host: &[u8]) -> impl Iterator<Item = &Route> + use<'_> {
+        self.with_rewrites.find(self, host)
+    }
 
-        let route_indexes = std::iter::from_fn(|| lists.next());
-        route_indexes
-            .filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref()?.as_prefix())
-            .collect()
+    /// Returns true if a host has both rewrites and protections.
+    pub(super) fn may_protect_other_paths(&self, host: &[u8]) -> bool {
+        self.find_rewriting_routes(host).next().is_some() && self.with_guards.find(self, host).next().is_some()
     }
 
     /// Finds the matching routes, up to the first one with a final action for whose position `stops` returns true.
@@ -664,19 +728,7 @@ fn conditions_checked_by_index(route: &Route, planned: IndexedConditions) -> Ind
 fn add_to_index(index: &mut HostIndexBuilder, route: &Route, indexed: IndexedConditions, route_index: u32) {
     let hosts: &[HostPattern] = if indexed.host { &route.when.hosts } else { &[] };
     let paths: &[PathPattern] = if indexed.path { &route.when.paths } else { &[] };
-
-    if hosts.is_empty() {
-        index.add_for_any_host(paths, route_index);
-    }
-    for host in hosts {
-        match HostKey::from_pattern(host) {
-            HostKey::Exact(host) => index.add_for_host(host, paths, route_index),
-            HostKey::Below(ending) | HostKey::Checked(Some(ending)) => {
-                index.add_for_host_ending(ending, paths, route_index);
-            }
-            HostKey::Checked(None) => index.add_for_any_host(paths, route_index),
-        }
-    }
+    index.add(hosts, paths, route_index);
 }
 
 impl HostIndex {

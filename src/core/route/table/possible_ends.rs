@@ -29,11 +29,11 @@ impl<'t> EndSearch<'t> {
     }
 
     /// Returns the final routes that HTTP requests with these conditions may reach; `None` stands for the listener's
-    /// pool. Leaves out the requests that match a route for which `stops` returns true.
-    pub fn find(&self, when: &Conditions, stops: impl Fn(&Route) -> bool) -> Vec<Option<&'t Route>> {
+    /// pool.
+    pub fn find(&self, when: &Conditions) -> Vec<Option<&'t Route>> {
         let mut ends = Vec::new();
         for part in split_conditions(when) {
-            ends.extend(self.find_for_part(self.routes(), &part, &stops));
+            ends.extend(self.find_for_part(self.routes(), &part));
         }
         if self.has_steps_left() { ends } else { Vec::new() }
     }
@@ -48,7 +48,7 @@ impl<'t> EndSearch<'t> {
 
         for part in split_conditions(&route.when) {
             let earlier = self.routes().take_while(|other| other.name != route.name);
-            let ends = self.find_for_part(earlier, &part, &|_| false).into_iter().flatten();
+            let ends = self.find_for_part(earlier, &part).into_iter().flatten();
             for end in ends {
                 if self.comparison.covers(&end.when, &part)
                     || (is_selective && !self.is_exception(&end.when, route, &part))
@@ -84,24 +84,17 @@ impl<'t> EndSearch<'t> {
     }
 
     /// Returns the final routes among `routes` that HTTP requests matching `when` may reach; `None` stands for the
-    /// listener's pool. A route for which `intercepts` returns true keeps its requests from later routes, as a final
-    /// route does, but is not returned.
-    fn find_for_part(
-        &self,
-        routes: impl Iterator<Item = &'t Route>,
-        when: &Conditions,
-        intercepts: &impl Fn(&Route) -> bool,
-    ) -> Vec<Option<&'t Route>> {
+    /// listener's pool.
+    fn find_for_part(&self, routes: impl Iterator<Item = &'t Route>, when: &Conditions) -> Vec<Option<&'t Route>> {
         let mut earlier_routes: Vec<&Route> = Vec::new();
         let mut final_routes = Vec::new();
         for route in routes {
             let is_final = route.then.end.is_some() && !route.then.is_passthrough();
-            let takes_requests = intercepts(route) || is_final;
-            if !takes_requests || self.comparison.excludes(&route.when, when) {
+            if !is_final || self.comparison.excludes(&route.when, when) {
                 continue;
             }
 
-            if !intercepts(route) && self.is_reachable_after(&earlier_routes, route, when) {
+            if self.is_reachable_after(&earlier_routes, route, when) {
                 final_routes.push(Some(route));
             }
 

@@ -4,10 +4,10 @@
 use std::net::IpAddr;
 
 use evenkeel_core::model::Scheme;
+use evenkeel_core::route::rewrites::resolve_dot_segments;
 
 use crate::http::fields::{Fields, KnownField, eq_ignore_case_and_separator};
 use crate::http::message::{Length, Method, RequestHead};
-use crate::http::routing::resolve_dot_segments;
 
 /// Request fields that are not copied to the authorization request. They apply to the requested resource, to the
 /// request body, to the encoding of the response or to the handshake of a WebSocket.

@@ -1,9 +1,9 @@
 //! Corrects `Location` headers that name the address of a node, which clients cannot reach.
 
 use evenkeel_core::model::{Host, NodeAddress, Scheme};
+use evenkeel_core::route::rewrites::{AppliedRewrites, resolve_dot_segments};
 
-use super::rewrites::AppliedRewrites;
-use super::{RoutingResult, resolve_dot_segments};
+use super::RoutingResult;
 use crate::http::message::{RequestHead, ResponseHead};
 
 impl RoutingResult {

@@ -4,20 +4,21 @@
 mod ambiguity;
 mod cookie_flags;
 mod field_edits;
-mod file_protections;
 mod locations;
-mod rewrites;
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
+use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
-use evenkeel_core::model::{Actions, ListName, ListenerName, PoolName, RegionName, Scheme, SecurityHeaders};
+use evenkeel_core::model::{Actions, ListName, ListenerName, NodeId, PoolName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
+use evenkeel_core::route::protections::{Pools, Protection, RoutedRequest, lacks_protection};
+use evenkeel_core::route::rewrites::{resolve_dot_segments, rewrite_target};
 use evenkeel_core::route::{
     CacheOutcome, CaptureError, RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path,
 };
@@ -25,8 +26,7 @@ use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickedNode, View};
 use jiff::Timestamp;
 
-use self::file_protections::{FileProtection, FileProtections};
-use self::rewrites::rewrite_target;
+use self::ambiguity::Readings;
 use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
@@ -58,9 +58,9 @@ pub(crate) struct RoutingResult {
     /// The reasons why the request has passed its logins.
     pub(crate) grants: Vec<LoginGrant>,
     /// The routes that protect the `fallback` file, but not the path of the request. They apply if that file is sent.
-    pub(crate) fallback_protections: Vec<FileProtection>,
-    /// The logins and checks in `decision` that the request has only because of the file that it gets.
-    file_protections: Vec<FileProtection>,
+    pub(crate) fallback_protections: Vec<Protection>,
+    /// The logins and checks in `decision` that the request has only because of the page or file that it gets.
+    added_protections: Vec<Protection>,
     /// True if a node may read another path or host in the request, which has a protection that these routes lack.
     pub(crate) is_ambiguous: bool,
     /// True if a CORS preflight request has passed a login without a user.
@@ -107,7 +107,7 @@ impl Default for RoutingResult {
             requires_authorization: false,
             grants: Vec::new(),
             fallback_protections: Vec::new(),
-            file_protections: Vec::new(),
+            added_protections: Vec::new(),
             is_ambiguous: false,
             is_preflight: false,
             is_mirrored: false,
@@ -193,31 +193,53 @@ impl RoutingResult {
         let leaves_folder = target.is_err();
         let target = target.unwrap_or_default();
         let sent_target = target.as_deref().unwrap_or(&request.target);
-        let protections = match decision.files() {
-            Some(files) if view.routes().has_protections() => {
-                FileProtections::find(view.routes(), &decision, files, &mut facts, sent_target, &rng_before)
-            }
-            _ => FileProtections::default(),
-        };
-        let is_ambiguous = leaves_folder
-            || (view.routes().has_protections()
-                && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent_target, &rng_before));
-
         let mut routed = Self {
             client,
             client_scheme,
-            target,
-            lacks_claims: facts.lacks_claims.get(),
             has_logins: !view.routes().identity_fields().is_empty(),
-            fallback_protections: protections.of_fallback,
-            is_ambiguous,
-            region: facts.region,
+            is_ambiguous: leaves_folder,
             ..Self::from_decision(decision)
         };
-        for protection in protections.of_file {
-            routed.add_protection(protection);
+        if view.routes().has_protections() {
+            routed.complete_protections(view, &mut facts, sent_target, &rng_before);
         }
+
+        routed.target = target;
+        routed.lacks_claims = facts.lacks_claims.get();
+        routed.region = facts.region;
         routed
+    }
+
+    /// Adds the protections of what the request gets in the end, and notes whether its node may read another path.
+    /// `target` is the one after the rewrites.
+    fn complete_protections(&mut self, view: &View, facts: &mut HttpRequestFacts<'_>, target: &[u8], rng: &Rng) {
+        let pools = ViewPools {
+            view,
+            listener: facts.listener,
+        };
+        let request = RoutedRequest {
+            table: view.routes(),
+            decision: &self.decision,
+            facts: &*facts,
+            target,
+            pools: &pools,
+            rng,
+        };
+        let missing = request.find_missing_protections();
+
+        let readings = Readings {
+            table: view.routes(),
+            decision: &self.decision,
+            added: &missing.of_request,
+            pools: &pools,
+            rng,
+        };
+        self.is_ambiguous = self.is_ambiguous || readings.is_ambiguous(facts, target);
+
+        self.fallback_protections = missing.of_fallback;
+        for protection in missing.of_request {
+            self.add_protection(protection);
+        }
     }
 
     /// Creates a result with the fields that follow from the actions of the matching routes alone.
@@ -242,25 +264,27 @@ impl RoutingResult {
         }
     }
 
-    /// Adds a route that protects the file which the request gets.
-    fn add_protection(&mut self, protection: FileProtection) {
-        let entry = Arc::clone(&protection.entry);
-        if entry.route.then.rejects() {
-            self.decision.end = Some(entry);
-        } else if ambiguity::lacks_protection(&self.decision, &entry.route.then) {
+    /// Adds a route that protects the page or the file which the request gets.
+    fn add_protection(&mut self, protection: Protection) {
+        let then = &protection.entry.route.then;
+        if then.rejects() {
+            self.decision.end = Some(protection.entry);
+            // The refusal is the answer for every reading of the path.
+            self.is_ambiguous = false;
+        } else if lacks_protection(&self.decision, then) {
             self.requires_authorization = true;
-            self.decision.before.push(entry);
-            self.file_protections.push(protection);
+            self.decision.before.push(Arc::new(protection.entry.to_protection()));
+            self.added_protections.push(protection);
         }
     }
 
     /// Returns the target about which the authorization server of a route is asked: the one that the route protects.
     pub(crate) fn protected_target<'a>(&'a self, entry: &RouteEntry, request: &'a RequestHead) -> &'a [u8] {
-        let file_protection = self
-            .file_protections
+        let added = self
+            .added_protections
             .iter()
             .find(|protection| protection.entry.route.name == entry.route.name);
-        file_protection.map_or(&request.target, |protection| &protection.target)
+        added.map_or(&request.target, |protection| &protection.target)
     }
 
     /// Returns the scheme that the client uses. Until the request is routed, it is that of the listener.
@@ -322,23 +346,29 @@ fn find_changed_target(decision: &RouteDecision, client_target: &[u8]) -> Result
     }
 }
 
-/// Returns the target that routes are matched against, with dot segments resolved. It is also sent to nodes, unless a
-/// route rewrites it, and to authorization servers: they could resolve dot segments differently.
-pub(super) fn resolve_dot_segments(target: &[u8]) -> Cow<'_, [u8]> {
-    if path::has_dot_segments(path::without_query(target)) {
-        Cow::Owned(normalize_path(target))
-    } else {
-        Cow::Borrowed(target)
-    }
+/// The pools of a view, for the requests of one listener.
+struct ViewPools<'a> {
+    view: &'a View,
+    listener: &'a OpenListener,
 }
 
-/// Returns the request target with a normalized path.
-fn normalize_path(target: &[u8]) -> Vec<u8> {
-    let (path, query) = target.split_at(path::without_query(target).len());
-    let mut out = Vec::with_capacity(target.len());
-    path::encode(&path::normalize(path), &mut out);
-    out.extend_from_slice(query);
-    out
+impl Pools for ViewPools<'_> {
+    fn of_listener(&self) -> &PoolName {
+        self.listener.current_pool_name(self.view)
+    }
+
+    fn of_node(&self, node: &NodeId) -> Option<&PoolName> {
+        self.view.node(node).map(|(pool, _)| &pool.settings().name)
+    }
+
+    fn share_address(&self, one: &PoolName, other: &PoolName) -> bool {
+        let addresses = |name| {
+            let nodes = self.view.pool(name).into_iter().flat_map(|pool| &pool.settings().nodes);
+            nodes.map(|node| &node.address)
+        };
+        let of_other: HashSet<_> = addresses(other).collect();
+        addresses(one).any(|address| of_other.contains(address))
+    }
 }
 
 /// The properties of an HTTP request that routes match.

@@ -11,7 +11,7 @@ use evenkeel_core::sys::SettingPath;
 
 use super::file::StaticFile;
 use super::missing::{MissingCause, MissingFile};
-use super::names::{ENDINGS, INDEX};
+use super::names::ENDINGS;
 use super::root::{FileAccess, FolderRoot};
 
 /// The only name with a leading dot that is served, and only at the root of a folder (RFC 8615). Other hidden files are
@@ -143,7 +143,7 @@ pub(super) fn path_in_folder(decoded: &[u8]) -> PathBuf {
 
     // Routes read `/report%2F` as `/report/`, so it must not be the file `/report`.
     if decoded.ends_with(b"/") {
-        inside.push(INDEX);
+        inside.push(path::INDEX);
     }
     inside
 }

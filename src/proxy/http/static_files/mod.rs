@@ -33,7 +33,7 @@ use self::file::StaticFile;
 use self::folder::{FolderEntry, WantedFiles};
 use self::missing::MissingFile;
 use self::multipart::Multipart;
-use self::names::{ENDINGS, file_path, find_entry};
+use self::names::{ENDINGS, find_entry};
 use self::reader::FileReader;
 use super::body::Decoder;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
@@ -377,7 +377,7 @@ fn names_fallback(files: &StaticFiles, target: &[u8]) -> bool {
     files
         .fallback
         .as_ref()
-        .is_some_and(|fallback| file_path(fallback.as_bytes()) == file_path(target))
+        .is_some_and(|fallback| path::file_path(fallback.as_bytes()) == path::file_path(target))
 }
 
 /// Returns true if the client may have proved who it is, so that a shared cache must not give the response to others.

@@ -2,12 +2,35 @@
 
 use std::borrow::Cow;
 
-use evenkeel_core::model::{PrefixRewrite, RegexRewrite, Rewrite, TemplateSegment};
-use evenkeel_core::route::{CaptureError, RouteDecision, path, readings, render_path};
+use super::render::{CaptureError, render_path};
+use super::table::RouteDecision;
+use super::{path, readings};
+use crate::model::{PrefixRewrite, RegexRewrite, Rewrite, TemplateSegment};
+
+/// Returns the target that routes are matched against, with dot segments resolved. It is also sent to nodes, unless a
+/// route rewrites it, and to authorization servers: they could resolve dot segments differently.
+pub fn resolve_dot_segments(target: &[u8]) -> Cow<'_, [u8]> {
+    let (path, query) = target.split_at(path::without_query(target).len());
+    if !path::has_dot_segments(path) {
+        return Cow::Borrowed(target);
+    }
+
+    let mut resolved = path::to_encoded(&path::normalize(path));
+    resolved.extend_from_slice(query);
+    Cow::Owned(resolved)
+}
+
+/// Returns the normalized path that a node or a folder gets for that of a client; `None` if the request gets 400.
+pub fn served_path(decision: &RouteDecision, client_path: &[u8]) -> Option<Vec<u8>> {
+    match rewrite_target(decision, &path::to_encoded(client_path)).ok()? {
+        Some(rewritten) => Some(path::normalize(&rewritten).into_owned()),
+        None => Some(client_path.to_vec()),
+    }
+}
 
 /// Applies the rewrites of the routes to the request path, one after the other. Returns `None` if the target does not
 /// change.
-pub(super) fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Result<Option<Vec<u8>>, CaptureError> {
+pub fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Result<Option<Vec<u8>>, CaptureError> {
     let mut rewritten: Option<Vec<u8>> = None;
     for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
         let current = rewritten.as_deref().unwrap_or(target);
@@ -68,10 +91,11 @@ fn join_target(prefix: &str, rest: &[u8], query: &[u8]) -> Vec<u8> {
 }
 
 /// The rewrites that have changed the target of a request, each with the target that it was given.
-pub(super) struct AppliedRewrites<'a>(Vec<(&'a Rewrite, Cow<'a, [u8]>)>);
+pub struct AppliedRewrites<'a>(Vec<(&'a Rewrite, Cow<'a, [u8]>)>);
 
 impl<'a> AppliedRewrites<'a> {
-    pub(super) fn new(decision: &'a RouteDecision, mut target: Cow<'a, [u8]>) -> Self {
+    /// Applies the rewrites of `decision` to the target of a client.
+    pub fn new(decision: &'a RouteDecision, mut target: Cow<'a, [u8]>) -> Self {
         let mut applied = Vec::new();
         for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
             if let Ok(Some(next)) = apply_rewrite(rewrite, &target) {
@@ -83,7 +107,7 @@ impl<'a> AppliedRewrites<'a> {
     }
 
     /// Returns the target before the first rewrite; `None` if there was no rewrite.
-    pub(super) fn original_target(&self) -> Option<&[u8]> {
+    pub fn original_target(&self) -> Option<&[u8]> {
         self.0.first().map(|(_, target)| &**target)
     }
 
@@ -96,7 +120,7 @@ impl<'a> AppliedRewrites<'a> {
     }
 
     /// Returns the decoded path that these rewrites change to `path`; `None` if none is found.
-    pub(super) fn undo(&self, mut path: Vec<u8>) -> Option<Vec<u8>> {
+    pub fn undo(&self, mut path: Vec<u8>) -> Option<Vec<u8>> {
         for (rewrite, old) in self.0.iter().rev() {
             path = match rewrite {
                 Rewrite::Prefix(rewrite) => undo_prefix(rewrite, old, &path)?,
@@ -108,7 +132,7 @@ impl<'a> AppliedRewrites<'a> {
 
     /// Returns the target that a client has to request so that the node gets `target`. It stays as it is if that is
     /// unknown.
-    pub(super) fn undo_in_url<'t>(&self, target: &'t [u8]) -> Cow<'t, [u8]> {
+    pub fn undo_in_url<'t>(&self, target: &'t [u8]) -> Cow<'t, [u8]> {
         let mut undone = Cow::Borrowed(target);
         for (rewrite, _) in self.0.iter().rev() {
             let Some(PrefixRewrite { prefix, to }) = rewrite.as_prefix() else {
@@ -130,7 +154,7 @@ impl<'a> AppliedRewrites<'a> {
 }
 
 /// Returns true if a rewrite may give one path for two: from `/app` to `/`, `/appadmin` is the same as `/app/admin`.
-pub(super) fn may_add_slash(rewrite: &Rewrite) -> bool {
+pub fn may_add_slash(rewrite: &Rewrite) -> bool {
     rewrite.as_prefix().is_none_or(adds_slash)
 }
 
@@ -138,8 +162,66 @@ fn adds_slash(rewrite: &PrefixRewrite) -> bool {
     rewrite.to.ends_with('/') && !rewrite.prefix.ends_with('/')
 }
 
+/// Returns paths that a rewrite may change to `served`, or to the same with other capitals. The caller has to try them.
+pub(super) fn find_sources(rewrite: &Rewrite, served: &[u8]) -> Vec<Vec<u8>> {
+    match rewrite {
+        Rewrite::Prefix(rewrite) => {
+            let to = path::normalize(rewrite.to.as_bytes());
+            let respelled = strip_text(served, &to).map(|rest| [&to[..], rest].concat());
+            Vec::from_iter(undo_prefix(rewrite, b"/", respelled.as_deref().unwrap_or(served)))
+        }
+        Rewrite::Regex(rewrite) => {
+            let Some(groups) = split_into_groups(rewrite.to.pieces(), served) else {
+                return Vec::new();
+            };
+            // `/{1}` hides whether the group begins with a slash.
+            let with_slashes: Vec<_> = groups
+                .iter()
+                .map(|(group, text)| (*group, [&b"/"[..], &text[..]].concat()))
+                .collect();
+
+            let mut sources = rewrite.regex.parts().examples(&groups);
+            sources.extend(rewrite.regex.parts().examples(&with_slashes));
+            sources.retain(|source| *source == readings::merge_slashes(source) && rewrite.regex.is_match(source));
+            sources
+        }
+    }
+}
+
+/// Returns the texts of the groups from which a template makes a path: `7` in group 1 for `/data/{1}.txt` and
+/// `/data/7.txt`. Returns `None` if the template cannot make that path.
+fn split_into_groups(pieces: &[TemplateSegment], served: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
+    let mut groups = Vec::new();
+    let mut rest = served;
+    for (number, piece) in pieces.iter().enumerate() {
+        match (piece, &pieces[number + 1..]) {
+            (TemplateSegment::Text(text), _) => rest = strip_text(rest, &path::decode(text.as_bytes()))?,
+            (TemplateSegment::Capture(group), following) => {
+                let length = match following {
+                    [TemplateSegment::Text(last)] => rest.len().checked_sub(path::decode(last.as_bytes()).len())?,
+                    [TemplateSegment::Text(next), ..] => {
+                        let next = path::decode(next.as_bytes());
+                        (0..rest.len()).find(|&start| strip_text(&rest[start..], &next).is_some())?
+                    }
+                    _ => rest.len(),
+                };
+                groups.push((*group, rest[..length].to_vec()));
+                rest = &rest[length..];
+            }
+            (TemplateSegment::Variable(_) | TemplateSegment::Header(_), _) => {}
+        }
+    }
+    rest.is_empty().then_some(groups)
+}
+
+/// Removes a text from the beginning of a path, whatever capitals it has there.
+fn strip_text<'p>(path: &'p [u8], text: &[u8]) -> Option<&'p [u8]> {
+    let (start, rest) = path.split_at_checked(text.len())?;
+    start.eq_ignore_ascii_case(text).then_some(rest)
+}
+
 /// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
-pub(super) fn undo_prefix(rewrite: &PrefixRewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
+fn undo_prefix(rewrite: &PrefixRewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
     let prefix = path::normalize(rewrite.prefix.as_bytes());
     let to = path::normalize(rewrite.to.as_bytes());
     let rest = read

@@ -1,0 +1,115 @@
+//! The protections that a request meets on its way, and whether one is as strict as another.
+
+use super::super::compare::is_range_within;
+use super::super::glob;
+use crate::model::{ClientPattern, ExternalAuth, Login, Route, TextPattern};
+
+/// The kind of a protection.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum GuardKind {
+    /// Users have to log in.
+    Login,
+    /// An authorization server decides.
+    Check,
+    /// Only some client addresses may pass.
+    Clients,
+    /// The path is refused.
+    Refusal,
+    /// Clients need a certificate.
+    Certificate,
+}
+
+#[derive(Clone, PartialEq)]
+enum Rule<'a> {
+    Login(&'a Login),
+    Check(&'a ExternalAuth),
+    Clients(Vec<&'a ClientPattern>),
+    Refusal,
+    Certificate,
+}
+
+/// One protection.
+#[derive(Clone)]
+pub(super) struct Guard<'a> {
+    rule: Rule<'a>,
+    /// `None`: the listener has it.
+    pub(super) route: Option<&'a Route>,
+}
+
+impl<'a> Guard<'a> {
+    pub(super) const CERTIFICATE: Self = Self {
+        rule: Rule::Certificate,
+        route: None,
+    };
+
+    /// Returns the protections that a route has for the requests that match it.
+    pub(super) fn from_route(route: &'a Route) -> Vec<Self> {
+        if !route.guards_content() || route.is_block_list() {
+            return Vec::new();
+        }
+
+        let Route { when, then, .. } = route;
+        let mut rules = Vec::new();
+        rules.extend(then.login.as_ref().map(Rule::Login));
+        rules.extend(then.check.as_ref().map(Rule::Check));
+        if then.rejects() && when.permits_clients() {
+            rules.push(Rule::Clients(when.permitted_clients()));
+        } else if then.rejects() {
+            rules.push(Rule::Refusal);
+        }
+
+        let route = Some(route);
+        rules.into_iter().map(|rule| Self { rule, route }).collect()
+    }
+
+    /// Creates the protection of a route that serves only these clients.
+    pub(super) fn for_clients(route: &'a Route, clients: &'a [ClientPattern]) -> Self {
+        Self {
+            rule: Rule::Clients(clients.iter().collect()),
+            route: Some(route),
+        }
+    }
+
+    pub(super) fn kind(&self) -> GuardKind {
+        match self.rule {
+            Rule::Login(_) => GuardKind::Login,
+            Rule::Check(_) => GuardKind::Check,
+            Rule::Clients(_) => GuardKind::Clients,
+            Rule::Refusal => GuardKind::Refusal,
+            Rule::Certificate => GuardKind::Certificate,
+        }
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.rule == other.rule
+    }
+
+    /// Returns true if this lets nobody pass whom `other` stops.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        match (&self.rule, &other.rule) {
+            (Rule::Refusal, _) | (Rule::Certificate, Rule::Certificate) => true,
+            (Rule::Login(own), Rule::Login(other)) => admits_no_more(own, other),
+            (Rule::Check(own), Rule::Check(other)) => own.pool == other.pool && own.path == other.path,
+            (Rule::Clients(own), Rule::Clients(other)) => own
+                .iter()
+                .all(|client| other.iter().any(|wider| is_range_within(client, wider))),
+            _ => false,
+        }
+    }
+}
+
+fn admits_no_more(login: &Login, other: &Login) -> bool {
+    let is_within = |names: &[TextPattern], wider: &[TextPattern]| {
+        let covers = |wide: &TextPattern, name: &TextPattern| {
+            glob::covers(wide.as_str().as_bytes(), name.as_str().as_bytes(), false)
+        };
+        names.iter().all(|name| wider.iter().any(|wide| covers(wide, name)))
+    };
+    let admits_all = |login: &Login| {
+        (login.users.is_empty() && login.groups.is_empty()) || login.users.iter().any(|user| user.as_str() == "*")
+    };
+
+    let has_same_providers = login.oidc == other.oidc && login.jwt == other.jwt;
+    let has_fewer_names = is_within(&login.users, &other.users) && is_within(&login.groups, &other.groups);
+    has_same_providers && (admits_all(other) || (!admits_all(login) && has_fewer_names))
+}

@@ -1,0 +1,304 @@
+//! Routes one request of a stranger, and notes what it reaches and what protects it.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use jiff::Timestamp;
+
+use super::super::facts::{RequestFacts, RequestTarget, Undecrypted};
+use super::super::path;
+use super::super::protections::{Pools, RoutedRequest, find_pool};
+use super::super::rewrites::served_path;
+use super::super::table::{RouteDecision, RouteEntry, Table};
+use super::backends::{BackendId, Backends};
+use super::guard::Guard;
+use super::{Entrance, OTHER_HOST, Search};
+use crate::model::{
+    ClientPattern, Conditions, FinalAction, ListName, ListenerName, NamedMatcher, NodeId, PoolName, RegionName, Route,
+    Scheme, TextPattern,
+};
+use crate::sys::Rng;
+
+/// An address from the range for benchmarks (RFC 2544), which nobody permits on purpose.
+const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 19, 255, 77));
+
+/// A request that reaches a backend if it passes its guards.
+#[derive(Clone)]
+pub(super) struct Visit<'a> {
+    pub(super) way: usize,
+    pub(super) method: &'a str,
+    pub(super) client_path: Vec<u8>,
+    pub(super) end: Option<&'a Route>,
+    pub(super) guards: Vec<Guard<'a>>,
+    pub(super) reaches: Vec<Reached>,
+    /// True if its guards show how the operator wants this path of the backend to be protected.
+    pub(super) shows_intent: bool,
+    /// False if the operator has decided that it needs no further guards.
+    pub(super) can_be_open: bool,
+    /// True if it reaches the path only with other capitals.
+    pub(super) is_respelled: bool,
+}
+
+/// A path at a backend.
+#[derive(Clone)]
+pub(super) struct Reached {
+    pub(super) backend: BackendId,
+    pub(super) subfolder: Vec<u8>,
+    /// The whole path, with the subfolder.
+    pub(super) path: Vec<u8>,
+    /// True for the file that is sent in place of a missing one.
+    pub(super) is_substitute: bool,
+}
+
+/// The properties of a request or a connection.
+#[derive(Clone, Copy)]
+struct Probe<'p> {
+    entrance: &'p Entrance,
+    host: &'p str,
+    /// `None` for a connection.
+    head: Option<RequestTarget<'p>>,
+    wish: Option<&'p Conditions>,
+}
+
+/// The pools of a catalog, for requests at one entrance.
+struct PoolsAt<'p>(&'p Entrance, &'p Backends<'p>);
+
+/// Returns true if an HTTPS listener does not decrypt the connections for a name.
+pub(super) fn is_passed_through(table: &Table, entrance: &Entrance, host: &str) -> bool {
+    if !table.has_passthrough() || !entrance.has_tls {
+        return false;
+    }
+    let connection = Probe {
+        entrance,
+        host,
+        head: None,
+        wish: None,
+    };
+    let decision = table
+        .find_past_rejections(&connection, &mut Rng::from_seed(0))
+        .decision();
+    decision.end.is_some_and(|end| end.route.then.is_passthrough())
+}
+
+impl<'a> Search<'a> {
+    /// Returns the visit of a plain request, and those that another route serves because of a wish.
+    pub(super) fn visit(&self, way: usize, method: &'a str, client_path: &[u8]) -> Vec<Visit<'a>> {
+        let wishes = &self.hosts[self.ways[way].host].wishes;
+        let plain = self.send(way, method, client_path, None);
+        let plain_end = plain.as_ref().map(|visit| visit.end.map(|route| &route.name));
+
+        let mut visits = Vec::from_iter(plain);
+        for wish in wishes.iter().filter(|wish| wish.route.when.includes_path(client_path)) {
+            let Some(mut visit) = self.send(way, method, client_path, Some(wish.when)) else {
+                continue;
+            };
+            // On the same route, the wish has only met an exception that a protection makes itself.
+            if plain_end == Some(visit.end.map(|route| &route.name)) {
+                continue;
+            }
+
+            if !wish.when.clients.is_empty() {
+                // A route for some clients is an exception, or it is a protection if all others get nothing.
+                if plain_end.is_some() {
+                    continue;
+                }
+                visit.guards.push(Guard::for_clients(wish.route, &wish.when.clients));
+                visit.can_be_open = false;
+            }
+            visits.push(visit);
+        }
+        visits
+    }
+
+    fn send(&self, way: usize, method: &'a str, client_path: &[u8], wish: Option<&Conditions>) -> Option<Visit<'a>> {
+        self.probes_left.set(self.probes_left.get().checked_sub(1)?);
+
+        let entrance = self.ways[way].entrance;
+        let host = &self.hosts[self.ways[way].host].name;
+        let target = build_target(client_path, wish);
+        let head = RequestTarget {
+            method: method.as_bytes(),
+            authority: host.as_bytes(),
+            target: &target,
+            path: client_path,
+        };
+        let probe = Probe {
+            entrance,
+            host,
+            head: (!self.ways[way].is_connection).then_some(head),
+            wish,
+        };
+
+        let rng = Rng::from_seed(0);
+        let decision = self.table.find_past_rejections(&probe, &mut rng.clone()).decision();
+        let served = served_path(&decision, client_path)?;
+        let pools = PoolsAt(entrance, &self.backends);
+        let mut reaches = self.find_reached(&decision, &pools, method, &served);
+        if reaches.is_empty() {
+            return None;
+        }
+
+        let request = RoutedRequest {
+            table: self.table,
+            decision: &decision,
+            facts: &probe,
+            target: &path::to_encoded(&served),
+            pools: &pools,
+            rng: &rng,
+        };
+        let missing = request.find_missing_protections();
+        let added = missing.of_request.iter().map(|protection| &protection.entry);
+        let route_of = |entry: &RouteEntry| self.table.route_at(entry.position());
+        let mut guards: Vec<Guard<'a>> = decision
+            .entries()
+            .chain(added)
+            .flat_map(|entry| Guard::from_route(route_of(entry)))
+            .collect();
+        if entrance.requires_certificate && (probe.head.is_some() || !entrance.is_http) {
+            guards.push(Guard::CERTIFICATE);
+        }
+
+        // The data plane protects such a substitute itself.
+        reaches.retain(|reached| !reached.is_substitute || missing.of_fallback.is_empty());
+        Some(Visit {
+            way,
+            method,
+            client_path: client_path.to_vec(),
+            end: decision.end.as_deref().map(route_of),
+            guards,
+            reaches,
+            shows_intent: true,
+            can_be_open: !decision.is_second_way(),
+            is_respelled: false,
+        })
+    }
+
+    fn find_reached(&self, decision: &RouteDecision, pools: &dyn Pools, method: &str, served: &[u8]) -> Vec<Reached> {
+        let fallback_pool = match decision.end.as_ref().and_then(|end| end.route.then.end.as_ref()) {
+            Some(FinalAction::Forward(forward)) => forward.fallback.as_ref().map(|fallback| &fallback.pool),
+            _ => None,
+        };
+        let all_pools = find_pool(decision, pools).into_iter().chain(fallback_pool);
+        let mut reaches: Vec<Reached> = all_pools
+            .flat_map(|pool| self.backends.of_pool(pool))
+            .map(|&backend| Reached {
+                backend,
+                subfolder: Vec::new(),
+                path: served.to_vec(),
+                is_substitute: false,
+            })
+            .collect();
+
+        if let Some(files) = decision.files()
+            && let Some((backend, subfolder)) = self.backends.of_folder(&files.folder)
+            && decision.dashboard().is_none()
+            && method == "GET"
+        {
+            let substitute = files.substitute().map(|file| path::decode(file.as_bytes()));
+            let requested = Some(served).filter(|file| !is_hidden(file));
+            for (file, is_substitute) in [(requested, false), (substitute.as_deref(), true)] {
+                reaches.extend(file.map(|file| Reached {
+                    backend: *backend,
+                    subfolder: subfolder.clone(),
+                    path: [&subfolder[..], file].concat(),
+                    is_substitute,
+                }));
+            }
+        }
+        reaches
+    }
+}
+
+/// Returns true if no folder serves this file, because a name in its path begins with a dot.
+fn is_hidden(file: &[u8]) -> bool {
+    let rest = file.strip_prefix(b"/.well-known").unwrap_or(file);
+    rest.windows(2).any(|pair| pair == b"/.")
+}
+
+fn build_target(client_path: &[u8], wish: Option<&Conditions>) -> Vec<u8> {
+    let mut target = path::to_encoded(client_path);
+    if let Some(query) = wish.and_then(|when| when.queries.first()) {
+        target.extend_from_slice(format!("?{}={}", query.name, example_value(query)).as_bytes());
+    }
+    target
+}
+
+fn example_value<N>(matcher: &NamedMatcher<N>) -> String {
+    let pattern = matcher.values.first().map_or("*", TextPattern::as_str);
+    pattern.replace('*', "1")
+}
+
+impl RequestFacts for Probe<'_> {
+    fn listener(&self) -> &ListenerName {
+        &self.entrance.listener
+    }
+
+    fn scheme(&self) -> Scheme {
+        self.entrance.scheme
+    }
+
+    fn undecrypted(&self) -> Option<Undecrypted> {
+        (self.entrance.is_http && self.head.is_none()).then_some(Undecrypted::Https)
+    }
+
+    fn server_name(&self) -> Option<&[u8]> {
+        let has_name = self.entrance.has_tls || (!self.entrance.is_http && self.host != OTHER_HOST);
+        has_name.then_some(self.host.as_bytes())
+    }
+
+    fn client(&self) -> IpAddr {
+        match self.wish.and_then(|when| when.clients.first()) {
+            Some(ClientPattern::Range(range)) => range.address(),
+            _ => STRANGER,
+        }
+    }
+
+    fn is_listed(&self, list: &ListName) -> bool {
+        matches!(self.wish.and_then(|when| when.clients.first()), Some(ClientPattern::List(name)) if name == list)
+    }
+
+    fn region(&self) -> Option<&RegionName> {
+        self.wish?.regions.first()
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::UNIX_EPOCH
+    }
+
+    fn assumed_chance(&self) -> Option<bool> {
+        let needs_luck = |when: &Conditions| when.share.is_some() || !when.times.is_empty();
+        Some(self.wish.is_some_and(needs_luck))
+    }
+
+    fn head(&self) -> Option<RequestTarget<'_>> {
+        self.head
+    }
+
+    fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        let Some(when) = self.wish else { return false };
+
+        let headers = when.headers.iter().filter(|header| header.name.as_str() == name);
+        let mut values: Vec<String> = headers.map(example_value).collect();
+        if name == "cookie" {
+            let cookies = when.cookies.iter();
+            values.extend(cookies.map(|cookie| format!("{}={}", cookie.name, example_value(cookie))));
+        } else if name == "user-agent" {
+            values.extend(when.user_agents.iter().map(ToString::to_string));
+        }
+        values.iter().any(|value| is_it(value.as_bytes()))
+    }
+}
+
+impl Pools for PoolsAt<'_> {
+    fn of_listener(&self) -> &PoolName {
+        &self.0.pool
+    }
+
+    fn of_node(&self, node: &NodeId) -> Option<&PoolName> {
+        self.1.pool_of_node(node)
+    }
+
+    fn share_address(&self, one: &PoolName, other: &PoolName) -> bool {
+        let of_other = self.1.of_pool(other);
+        self.1.of_pool(one).iter().any(|backend| of_other.contains(backend))
+    }
+}
