@@ -1,4 +1,4 @@
-//! Runs Tomcat, PHP and Node.js with the same small application, which reads requests in the usual way of each.
+//! Runs Tomcat, PHP, Node.js and some frameworks with the same small application, which reads requests in the usual way of each.
 //!
 //! Its response has four lines: `admin` for `/report` and pages below `/admin` and otherwise `public`, the host, and the
 //! values of `Remote-User` and `X-Forwarded-Host`.
@@ -52,10 +52,27 @@ const NODE_PAGE: &str = r"require('http').createServer((request, response) => {
   }
 }).listen(process.argv[2], '127.0.0.1');";
 
+const EXPRESS_PAGE: &str = r"require('express')()
+  .get('/report', (_, response) => response.send('admin'))
+  .use((_, response) => response.send('public'))
+  .listen(process.argv[2], '127.0.0.1');";
+
+const WSGI_PAGE: &str = r"def application(environ, respond):
+    respond('200 OK', [('Content-Length', '6')])
+    return [b'admin ' if environ['PATH_INFO'] == '/report' else b'public']";
+
+const DJANGO_PAGE: &str = r"from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import path, re_path
+settings.configure(ROOT_URLCONF='page', ALLOWED_HOSTS=['*'], SECRET_KEY='test')
+urlpatterns = [path('report', lambda _: HttpResponse('admin')), re_path('', lambda _: HttpResponse('public'))]
+application = get_wsgi_application()";
+
 /// A running server with the application.
 #[derive(Debug)]
 pub struct AppServer {
-    /// `tomcat`, `php` or `node`.
+    /// The name of the server or the framework, such as `tomcat`.
     pub name: &'static str,
     /// The address of the server.
     pub address: SocketAddr,
@@ -65,26 +82,9 @@ pub struct AppServer {
 impl AppServer {
     /// Starts all three servers.
     pub fn start_all() -> [Self; 3] {
-        let (php, node, catalina) = (
-            need::program("php"),
-            need::program("node"),
-            need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh")),
-        );
-        let tomcat_files = [
-            ("conf/server.xml", TOMCAT_SERVER),
-            ("conf/context.xml", TOMCAT_CONTEXT),
-            ("webapps/ROOT/WEB-INF/web.xml", TOMCAT_APP),
-            ("webapps/ROOT/page.jsp", TOMCAT_PAGE),
-        ];
-        let mut servers = [
-            Self::start("tomcat", &catalina, &tomcat_files, |spawn, folder, _| {
-                let spawn = spawn.env("CATALINA_HOME", TOMCAT_HOME).env("CATALINA_BASE", folder);
-                let options = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx128m";
-                spawn
-                    .env("CATALINA_TMPDIR", folder)
-                    .env("CATALINA_OPTS", options)
-                    .arg("run")
-            }),
+        let (php, node) = (need::program("php"), need::program("node"));
+        Self::wait_for_pages([
+            Self::start_tomcat(),
             Self::start("php", &php, &[("page.php", PHP_PAGE)], |spawn, folder, address| {
                 spawn
                     .args(["-n", "-q", "-S", &address.to_string(), "-t"])
@@ -94,7 +94,56 @@ impl AppServer {
             Self::start("node", &node, &[("page.js", NODE_PAGE)], |spawn, folder, address| {
                 spawn.arg(folder.join("page.js")).arg(address.port().to_string())
             }),
+        ])
+    }
+
+    /// Starts Express, gunicorn, Django and Tomcat. The first three respond only with `admin` for `/report`, or `public`.
+    pub fn start_frameworks() -> [Self; 4] {
+        let (node, gunicorn) = (need::program("node"), need::program("gunicorn"));
+        need::program("/usr/share/nodejs/express/index.js");
+
+        let start_python = |name, page| {
+            Self::start(name, &gunicorn, &[("page.py", page)], |spawn, folder, address| {
+                spawn
+                    .args(["--bind", &address.to_string(), "page:application", "--chdir"])
+                    .arg(folder)
+            })
+        };
+        Self::wait_for_pages([
+            Self::start(
+                "express",
+                &node,
+                &[("page.js", EXPRESS_PAGE)],
+                |spawn, folder, address| {
+                    let spawn = spawn.env("NODE_PATH", "/usr/share/nodejs");
+                    spawn.arg(folder.join("page.js")).arg(address.port().to_string())
+                },
+            ),
+            start_python("gunicorn", WSGI_PAGE),
+            start_python("django", DJANGO_PAGE),
+            Self::start_tomcat(),
+        ])
+    }
+
+    fn start_tomcat() -> Self {
+        let catalina = need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh"));
+        let tomcat_files = [
+            ("conf/server.xml", TOMCAT_SERVER),
+            ("conf/context.xml", TOMCAT_CONTEXT),
+            ("webapps/ROOT/WEB-INF/web.xml", TOMCAT_APP),
+            ("webapps/ROOT/page.jsp", TOMCAT_PAGE),
         ];
+        Self::start("tomcat", &catalina, &tomcat_files, |spawn, folder, _| {
+            let spawn = spawn.env("CATALINA_HOME", TOMCAT_HOME).env("CATALINA_BASE", folder);
+            let options = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx128m";
+            spawn
+                .env("CATALINA_TMPDIR", folder)
+                .env("CATALINA_OPTS", options)
+                .arg("run")
+        })
+    }
+
+    fn wait_for_pages<const N: usize>(mut servers: [Self; N]) -> [Self; N] {
         for Self { address, process, .. } in &mut servers {
             // Tomcat compiles the page first.
             process.wait_log("a page", 6 * WAIT_TIMEOUT, |_| {
@@ -122,7 +171,13 @@ impl AppServer {
                 .replace("127.0.0.1", &address.ip().to_string());
             std::fs::write(file, text).expect("can write to the temporary folder");
         }
-        let process = add_arguments(Spawn::new(name, program, Signal::KILL), folder.path(), address).start(folder);
+        // gunicorn has to stop its worker.
+        let stop = if program.ends_with("gunicorn") {
+            Signal::QUIT
+        } else {
+            Signal::KILL
+        };
+        let process = add_arguments(Spawn::new(name, program, stop), folder.path(), address).start(folder);
         Self { name, address, process }
     }
 }

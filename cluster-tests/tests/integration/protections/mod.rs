@@ -1,5 +1,7 @@
 //! What protects a page: other spellings and rewrites do not avoid it, and second ways are refused.
 
+mod random_catalogs;
+mod readings;
 mod requests;
 mod second_ways;
 
