@@ -300,6 +300,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 && let Some(source) = variable.strip_prefix("upstream_").and_then(header_name)
                 && copy_from_check(check, name, &source)
             {
+                let message = "If a client sends this header itself, it is removed at all paths of the server.";
+                self.note(Note::different(header, message).request_header(name).for_paths(&["/*"]));
                 continue;
             }
 

@@ -6,6 +6,7 @@
 mod addresses;
 mod default_certificate;
 mod defaults;
+mod exact_paths;
 mod headers;
 mod loops;
 mod rule;
@@ -260,7 +261,10 @@ impl ImportOutput {
         if !rule.when.is_always() {
             table.set("when", rule.when.to_table());
         }
-        self.routes.push((rule.place, table.with("then", rule.then)));
+        self.routes.push((
+            rule.place,
+            table.with("then", exact_paths::mark_route(&rule.when, rule.then)),
+        ));
     }
 
     /// Returns the texts of the catalog and of the settings of a machine.
@@ -268,6 +272,7 @@ impl ImportOutput {
         self.remove_unused_pools();
         self.move_pools_into_sites();
         self.name_nodes();
+        exact_paths::mark_sites(&mut self.sites);
 
         let mut catalog = String::new();
         write_comment(
