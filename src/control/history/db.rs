@@ -5,11 +5,13 @@
 //! - It may panic when it reads data that it did not write. Every call catches panics, and treats a panic as damage.
 //! - Its background thread, which cleans up and syncs, ends for good after a disk error, and nothing is written any
 //!   more. Only a flush reports that. After such an error the caller has to drop the database and open it again.
+//! - It writes a snapshot whenever it opens a database. If a kill or a full disk interrupts that, it takes the unfinished
+//!   file for its newest snapshot, and reports damage.
 //! - A flush survives the end of the process, but not a crash of the machine. [`Db::sync`] survives both.
 //! - Its default cache is a gigabyte. It evicts nothing before some 16,000 pages were read, whatever its size, so only
 //!   closing a database reliably frees the records that a query has read.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -50,6 +52,11 @@ pub(super) struct Db {
 impl Db {
     /// Opens the database in a folder, and creates it if it does not exist.
     pub(super) fn open(folder: &Path) -> Result<Self, DbError> {
+        // The previous snapshot and the log still have all records.
+        for path in unfinished_snapshots(folder) {
+            fs::remove_file(path).map_err(|error| DbError::Refused(error.to_string()))?;
+        }
+
         let config = sled::Config::new()
             .path(folder)
             .cache_capacity(CACHE_BYTES)
@@ -130,6 +137,13 @@ impl Drop for Db {
 pub fn allocate_database_statics() {
     // With the feature `no_metrics`, this creates the histograms and prints nothing.
     drop(sled::Config::new().print_profile_on_drop(true));
+}
+
+/// Returns the snapshots in the folder of a database that sled began to write, such as `snap.00000000000A1B2C.generating`.
+pub(super) fn unfinished_snapshots(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_unfinished = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "generating");
+    entries.map(|entry| entry.path()).filter(is_unfinished).collect()
 }
 
 fn catch_damage<T>(act: impl FnOnce() -> sled::Result<T>) -> Result<T, DbError> {

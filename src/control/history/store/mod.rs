@@ -19,6 +19,7 @@ use evenkeel_core::sys;
 use super::db::{Db, DbError, RecordVisitor};
 use super::series::{RecordSeries, Retention};
 
+mod recover;
 mod repair;
 #[cfg(test)]
 mod tests;
@@ -241,12 +242,17 @@ impl HistoryStore {
         Ok(())
     }
 
-    /// Closes unused windows, removes an expired window, and shrinks the history if it is too large or the disk is
-    /// full. Returns the size of the history, or an error if the disk has too little free space.
+    /// Recovers windows that were set aside, closes unused windows, removes an expired window, and shrinks the history
+    /// if it is too large or the disk is full. Returns the size of the history, or an error if the disk has too little
+    /// free space.
     pub(super) fn tidy(&self, now_ms: u64) -> Result<HistorySize, DbError> {
-        let mut windows = self.lock_listed()?;
+        let has_recoverable_windows = !self.lock_listed()?.recoverable.is_empty();
         let disk_space = self.disk_space();
+        if has_recoverable_windows && disk_space.as_ref().is_ok_and(DiskSpace::is_enough) {
+            self.recover_windows();
+        }
 
+        let mut windows = self.lock();
         self.measure_and_close_idle_windows(&mut windows);
 
         let target_bytes = self.target_bytes(disk_space.as_ref().ok().map(|space| space.disk_bytes));
@@ -365,6 +371,8 @@ impl HistoryStore {
             } else if name.starts_with(REMOVED) {
                 // An earlier deletion was interrupted.
                 let _ = fs::remove_dir_all(entry.path());
+            } else {
+                self.note_if_recoverable(windows, &name);
             }
         }
         self.prune_damaged_windows(windows, HISTORY_DAMAGED_MAX);

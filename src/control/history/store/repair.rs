@@ -15,7 +15,7 @@ use super::{HistoryStore, disk_usage, read_key};
 use crate::history::db::{Db, DbError, RecordVisitor};
 
 /// Prefix of the folders of damaged windows.
-const DAMAGED: &str = "damaged-";
+pub(super) const DAMAGED: &str = "damaged-";
 /// Name of the file with the last key that is known to be synced, in the folder of each window.
 const LAST_SYNCED_FILE: &str = "last";
 

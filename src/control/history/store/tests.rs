@@ -133,6 +133,50 @@ fn old_windows_are_removed_one_by_one_and_the_newest_stays() {
     assert_eq!(folders(folder.path()).len(), 1);
 }
 
+/// Writes the records 0 to 499 to two windows, and leaves an unfinished snapshot in the second, which it returns.
+fn interrupt_a_snapshot(folder: &Path, written: &[u8]) -> PathBuf {
+    let store = HistoryStore::new(folder, retention());
+    put(&store, 0..500);
+    store.close();
+    let window = folder.join("v1/events-7200000");
+    fs::write(window.join("snap.00000000000F0000.generating"), written).unwrap();
+    window
+}
+
+#[test]
+fn an_unfinished_snapshot_loses_no_record() {
+    for written in [&[][..], &[7; 300]] {
+        let folder = tempfile::tempdir().unwrap();
+        interrupt_a_snapshot(folder.path(), written);
+        let store = HistoryStore::new(folder.path(), retention());
+        assert_eq!(read(&store, 0, u64::MAX), (0..500).collect::<Vec<_>>());
+        assert_eq!(store.take_losses(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_window_that_was_set_aside_for_an_unfinished_snapshot_is_recovered() {
+    // A new window has begun after the records that were set aside, or under the same name.
+    for later in [500..520, 360..365] {
+        let folder = tempfile::tempdir().unwrap();
+        let window = interrupt_a_snapshot(folder.path(), &[]);
+        let elsewhere = folder.path().join("elsewhere");
+        fs::rename(window, &elsewhere).unwrap();
+        let store = HistoryStore::new(folder.path(), retention());
+        put(&store, later.clone());
+        store.close();
+        fs::rename(elsewhere, folder.path().join("v1/damaged-events-7200000")).unwrap();
+        fs::create_dir(folder.path().join("v1/damaged-events-1")).unwrap();
+
+        let store = HistoryStore::new(folder.path(), retention());
+        store.tidy(3 * HOUR).unwrap();
+        assert_eq!(read(&store, 0, u64::MAX), (0..later.end.max(500)).collect::<Vec<_>>());
+        let mut set_aside = folders(folder.path());
+        set_aside.retain(|name| !name.starts_with("events-"));
+        assert_eq!(set_aside, ["damaged-events-1".to_owned()].into());
+    }
+}
+
 /// A way to damage a file.
 type Damage = fn(&mut Vec<u8>, &mut Rng);
 

@@ -1,6 +1,6 @@
 //! The list of windows, and the assignment of records to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use evenkeel_core::model::bounds::{HISTORY_OPEN_BYTES_MAX, HISTORY_OPEN_MAX};
@@ -22,6 +22,8 @@ pub(super) struct WindowIndex {
     /// The number of [`super::HistoryStore::tidy`] calls, by which the last use of a window is recorded.
     pub(super) turn: u64,
     pub(super) damaged_bytes: u64,
+    /// The windows that were set aside although their records are intact.
+    pub(super) recoverable: BTreeSet<WindowId>,
 }
 
 #[derive(Debug, Default)]
