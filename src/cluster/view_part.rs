@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use evenkeel_core::model::{Catalog, Members};
+use evenkeel_core::model::{Catalog, KnownTimelines, Members};
 use evenkeel_core::sys;
 use evenkeel_core::view::{Event, ViewWriter};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
@@ -13,7 +13,11 @@ use crate::part::{Inbox, Part, Step, follow};
 use crate::supervise::ChildSpec;
 
 /// Returns the child that writes the view. `queue` is the other end of [`PeerContext::view_events`].
-pub fn view_child(context: &PeerContext, queue: mpsc::Receiver<Event>) -> ChildSpec {
+/// `saved_timelines` are those of PostgreSQL servers from the last run of this peer.
+pub fn view_child(context: &PeerContext, queue: mpsc::Receiver<Event>, saved_timelines: KnownTimelines) -> ChildSpec {
+    let first_view = context.view.load().with_saved_timelines(saved_timelines);
+    context.view.store(Arc::new(first_view));
+
     let state = context.state.load();
     let memory = ViewMemory {
         writer: ViewWriter::new(context.view.clone(), context.events.clone(), sys::now()),
@@ -129,7 +133,10 @@ mod tests {
         let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1))
             .await
             .unwrap();
-        supervisor.add(view_child(&context, queue)).await.unwrap();
+        supervisor
+            .add(view_child(&context, queue, KnownTimelines::new()))
+            .await
+            .unwrap();
         (context, supervisor)
     }
 

@@ -21,8 +21,8 @@ use evenkeel_control::discovery::DiscoveryHandle;
 use evenkeel_control::dns::{DnsServer, DnsSockets, DnsSources, region_distances_child};
 use evenkeel_control::failover::{FailoverHandle, failover_child, wake_child};
 use evenkeel_control::health::{
-    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, far_regions_child, health_child,
-    outliers_child, role_changes_child,
+    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, TIMELINES, dead_nodes_child, far_regions_child,
+    health_child, outliers_child, role_changes_child,
 };
 use evenkeel_control::history::ClusterEventRecorder;
 use evenkeel_control::limits::LimitsHandle;
@@ -118,7 +118,8 @@ impl<'p> PartBuilder<'p> {
 
     /// Adds the only writer of the view, the snapshot of all nodes from which requests pick one.
     pub(super) fn view(&mut self, queue: mpsc::Receiver<view::Event>) {
-        self.children.push(view_child(self.context, queue));
+        let saved_timelines = self.resources.saved.timelines.clone();
+        self.children.push(view_child(self.context, queue, saved_timelines));
     }
 
     /// Adds the election of the leader. Returns the queue for requests to this peer's elector.
@@ -363,6 +364,7 @@ impl<'p> PartBuilder<'p> {
             ..HealthSetup::new(context, checker.clone(), Rng::new())
         };
         let (suspects, checks_child) = health_child(context, setup, hints);
+        let (timelines, timelines_to_save) = watch::channel(Arc::new(saved.timelines.clone()));
 
         self.children.extend([
             address_watch_child,
@@ -370,7 +372,8 @@ impl<'p> PartBuilder<'p> {
             checks_child,
             outliers_child(context),
             dead_nodes_child(context.view.clone()),
-            role_changes_child(context),
+            role_changes_child(context, timelines),
+            TIMELINES.child("timelines", &saved.folder, timelines_to_save),
         ]);
         if self.cluster.is_some() {
             self.children

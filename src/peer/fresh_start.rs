@@ -26,7 +26,7 @@ const REQUEST_FILE: &str = "next-start";
 /// Beginning of the name of that folder.
 const COPY_PREFIX: &str = "discarded-";
 /// Everything in a data folder that belongs to its cluster.
-const OF_THE_CLUSTER: [&str; 11] = [
+const OF_THE_CLUSTER: [&str; 12] = [
     ELECTION_FOLDER,
     "catalog",
     "secrets",
@@ -37,6 +37,7 @@ const OF_THE_CLUSTER: [&str; 11] = [
     "discovered.json",
     "electors.json",
     "names.json",
+    "timelines.json",
     SHARED_SETTINGS_FILE,
 ];
 

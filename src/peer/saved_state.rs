@@ -10,10 +10,10 @@ use evenkeel_cluster::election::{CommittedValue, ElectionStore};
 use evenkeel_cluster::shared_entries::{SavedEntries, load_entries};
 use evenkeel_control::alert::OWN_ALERTS;
 use evenkeel_control::discovery::{DISCOVERED, Reports};
-use evenkeel_control::health::{HOST_ADDRESSES, SavedHostAddresses};
+use evenkeel_control::health::{HOST_ADDRESSES, SavedHostAddresses, TIMELINES};
 use evenkeel_control::limits::SavedClients;
 use evenkeel_core::keys::KeyRing;
-use evenkeel_core::model::NodeId;
+use evenkeel_core::model::{KnownTimelines, NodeId};
 use evenkeel_core::sys::DataFolder;
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 
@@ -38,6 +38,8 @@ pub(super) struct SavedState {
     pub(super) own_cookie_key: Option<KeyRing>,
     /// The last addresses of host names.
     pub(super) names: Arc<SavedHostAddresses>,
+    /// The last timelines of PostgreSQL servers.
+    pub(super) timelines: KnownTimelines,
     /// The alerts that this peer has raised itself.
     pub(super) alerts: Arc<ManagedAlerts>,
     pub(super) shared_entries: SavedEntries,
@@ -91,6 +93,7 @@ impl SavedState {
             cookie_keys,
             own_cookie_key,
             names: Arc::new(HOST_ADDRESSES.load(&folder)),
+            timelines: TIMELINES.load(&folder),
             alerts: Arc::new(OWN_ALERTS.load(&folder)),
             shared_entries: load_entries(&folder),
             discovered: DISCOVERED.load(&folder),

@@ -428,6 +428,38 @@ fn a_pool_without_a_primary_raises_an_alert_until_a_replica_is_promoted() {
     });
 }
 
+#[test]
+#[ignore = "system: needs postgresql"]
+fn a_former_primary_gets_no_writes_after_a_restart_of_the_peer() {
+    run_beside_others(|| {
+        let old = Postgres::start();
+        old.query(&["CREATE TABLE seen (at timestamptz DEFAULT now())"]);
+        let mut new = old.replica();
+        let data = tempfile::tempdir().unwrap();
+        let settings = role_settings(&[&old, &new], "").peer_line(format!("data_dir = {:?}", data.path()));
+        let mut peer = Peer::start(&settings);
+        new.promote();
+        write_until_taken_by(&old, peer.listener("db"), new.address());
+        let system_id = old.query(&["SELECT system_identifier FROM pg_control_system()"]);
+        wait_until("the saved timeline", || {
+            let saved = std::fs::read_to_string(data.path().join("timelines.json")).unwrap_or_default();
+            saved.contains(&format!(r#"{{"timeline":2,"system_id":{system_id}}}"#))
+        });
+
+        peer.process().kill();
+        new.process().kill();
+        let peer = Peer::start(&settings);
+        wait_until("the former primary to be up", || {
+            peer.json("/api/v1/nodes/db-1")["state"]["verdict"] == "up"
+        });
+        assert_eq!(peer.json("/api/v1/pools/db")["primary"], Value::Null);
+        assert_eq!(write_row(&old, peer.listener("db")), None);
+
+        new.start_again();
+        write_until_taken_by(&old, peer.listener("db"), new.address());
+    });
+}
+
 /// Paused process of a primary that sends its changes to a replica. It resumes when this is dropped.
 struct PausedReplication(Pid);
 

@@ -64,6 +64,7 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
             memory_mb: observed().find_map(|observation| observation.usage.memory_mb),
         },
         replication: observed().find_map(|observation| observation.replication),
+        system_id: observed().find_map(|observation| observation.system_id),
         last_result,
         checks_total: observed().map(|observation| observation.checks_total).sum(),
         checks_failed: observed().map(|observation| observation.checks_failed).sum(),
@@ -140,6 +141,7 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
         },
         // Each server has a role of its own.
         replication: None,
+        system_id: None,
         last_result,
         checks_total: machines.iter().map(|machine| machine.checks_total).sum(),
         checks_failed: machines.iter().map(|machine| machine.checks_failed).sum(),

@@ -72,6 +72,7 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
                     usage,
                     replication,
                     log_position,
+                    system_id,
                     ..
                 } = report;
                 let finding = Finding {
@@ -79,6 +80,7 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
                     usage,
                     replication,
                     log_position,
+                    system_id,
                     ..Finding::new(Ok(condition), text)
                 };
                 return CheckResult {

@@ -42,5 +42,5 @@ pub use manual::{ManualCheckReport, ManualCheckResult, ManualChecker, NodeFilter
 pub use node_checker::{ContainerMonitor, ContainerUsageResult, NodeChecker};
 pub use outliers::outliers_child;
 pub use part::{HealthSetup, health_child};
-pub use role_changes::role_changes_child;
+pub use role_changes::{TIMELINES, role_changes_child};
 pub use saved_names::{HOST_ADDRESSES, SavedHostAddresses};

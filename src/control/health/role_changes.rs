@@ -1,12 +1,26 @@
 //! Reports role changes of PostgreSQL servers as events: a new primary, or several servers that claim to be primary.
+//! Also passes on their timelines, which the peer saves for its next start.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::saved::SavedFile;
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
-use evenkeel_core::model::{Event, EventKind, NodeId, PoolName};
+use evenkeel_core::model::{Event, EventKind, KnownTimelines, NodeId, PoolName};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
+use tokio::sync::watch;
+
+/// The file with the last timelines of PostgreSQL servers.
+pub const TIMELINES: SavedFile = SavedFile {
+    name: "timelines.json",
+    bytes_max: 16 * 1024 * 1024,
+    // A promotion must be on disk at once, and is rare.
+    pause: Duration::ZERO,
+    if_lost: "If the PostgreSQL primary is down when this peer starts, a former primary may get writes.",
+};
 
 /// The last reported primary of each PostgreSQL pool, and the last reported servers that all claimed to be primary.
 #[derive(Debug, Default)]
@@ -84,16 +98,21 @@ impl ReportedRoles {
     }
 }
 
-/// Returns the child that reports role changes of PostgreSQL servers.
-pub fn role_changes_child(context: &PeerContext) -> ChildSpec {
+/// Returns the child that reports role changes of PostgreSQL servers, and sends their timelines to `timelines`.
+pub fn role_changes_child(context: &PeerContext, timelines: watch::Sender<Arc<KnownTimelines>>) -> ChildSpec {
     ChildSpec::task(
         "database-roles",
-        context.clone(),
-        |PeerContext { own, view, events, .. }| async move {
+        (context.clone(), timelines),
+        |(PeerContext { own, view, events, .. }, timelines)| async move {
             let mut roles = view.roles();
             let mut reported = ReportedRoles::default();
             loop {
                 roles.borrow_and_update();
+                let known = view.load().known_timelines();
+                if known != **timelines.borrow() {
+                    timelines.send_replace(Arc::new(known));
+                }
+
                 for (id, happened) in reported.find_role_changes(&view.load()) {
                     events.push(Event {
                         id,

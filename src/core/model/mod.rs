@@ -110,7 +110,7 @@ pub use preset::{Preset, PresetError};
 pub use problem_code::{ProblemCode, Severity};
 pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVersion, parse_server_name};
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
-pub use replication::{PostgresRole, ReplicationState};
+pub use replication::{KnownTimeline, KnownTimelines, PostgresRole, ReplicationState};
 pub use route::{ANY_PAGE, RegexParts};
 pub use route::{
     Actions, CachePolicy, ClientPattern, Conditions, ConnectionLimit, CookieFlags, CopiedField, DashboardRoles,

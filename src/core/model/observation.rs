@@ -94,6 +94,8 @@ pub struct Observation {
     pub usage: ResourceUsage,
     /// Last known replication state of a PostgreSQL server. It stays known while the server is down.
     pub replication: Option<ReplicationState>,
+    /// Last known system identifier of the database of a PostgreSQL server. Other peers do not get it.
+    pub system_id: Option<i64>,
     /// Result of the last check, for people: `connect: refused`, `status 503`, `ok 200 in 1.2 ms`.
     pub last_result: String,
     /// Number of checks so far.

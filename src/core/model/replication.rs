@@ -1,5 +1,11 @@
 //! The replication state of PostgreSQL servers.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::NodeKey;
+
 /// The role of a PostgreSQL server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PostgresRole {
@@ -46,3 +52,16 @@ impl ReplicationState {
         self.role == PostgresRole::Primary
     }
 }
+
+/// The timeline that a PostgreSQL server has reported last.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct KnownTimeline {
+    /// Number of the timeline.
+    pub timeline: u32,
+    /// System identifier of the database, which a primary shares with its replicas. Timelines of different databases
+    /// cannot be compared. `None`: only other peers check the server.
+    pub system_id: Option<i64>,
+}
+
+/// The last timelines of PostgreSQL servers.
+pub type KnownTimelines = BTreeMap<NodeKey, KnownTimeline>;

@@ -77,6 +77,7 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
         usage,
         replication,
         log_position,
+        system_id,
         refused,
     } = measured;
     ProbeReport {
@@ -85,6 +86,7 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
         usage,
         replication,
         log_position,
+        system_id,
         refused,
         ..ProbeReport::of(outcome, decided_at - began)
     }

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Builder;
@@ -28,7 +29,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Query for the role of a PostgreSQL server. Its result is one row: whether the server is a replica; its timeline;
 /// whether a replica is connected to its source and has replayed everything that it received; the age of the last
-/// replayed transaction in milliseconds; the log position that is written or replayed.
+/// replayed transaction in milliseconds; the log position that is written or replayed; the system
+/// identifier of the database.
 ///
 /// The name of a log file begins with the timeline. The control file of a new primary has its timeline only after a
 /// checkpoint. A user who may not read statistics sees only that a WAL receiver exists, without its details.
@@ -39,7 +41,8 @@ const QUESTION: &str = "SELECT r.is_replica, \
     w.pid IS NOT NULL AND coalesce(w.status, 'streaming') = 'streaming' \
     AND pg_last_wal_replay_lsn() >= pg_last_wal_receive_lsn(), \
     (extract(epoch FROM clock_timestamp() - pg_last_xact_replay_timestamp()) * 1000)::bigint, \
-    (CASE WHEN r.is_replica THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END - '0/0'::pg_lsn)::bigint \
+    (CASE WHEN r.is_replica THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END - '0/0'::pg_lsn)::bigint, \
+    (pg_control_system()).system_identifier \
     FROM (SELECT pg_is_in_recovery() AS is_replica) r LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Runs a PostgreSQL health check. Returns the result and the time at which it was known.
@@ -73,9 +76,15 @@ pub(super) async fn check(
 
     match answer {
         Ok((result, decided_at)) => {
-            if let PostgresResult::Replicates(replication, position) = result {
+            if let PostgresResult::Replicates {
+                replication,
+                log_position,
+                system_id,
+            } = result
+            {
                 measurements.replication = Some(replication);
-                measurements.log_position = position;
+                measurements.log_position = log_position;
+                measurements.system_id = system_id;
             }
             (Ok(result.into()), decided_at)
         }
@@ -118,7 +127,11 @@ fn client_config(check: &PostgresCheck) -> Config {
 
 /// Result of a health check's session with a PostgreSQL server.
 enum PostgresResult {
-    Replicates(ReplicationState, Option<u64>),
+    Replicates {
+        replication: ReplicationState,
+        log_position: Option<u64>,
+        system_id: Option<i64>,
+    },
     /// The server accepts no more sessions, for the reason that it reports.
     Full(String),
 }
@@ -126,7 +139,7 @@ enum PostgresResult {
 impl From<PostgresResult> for ProbeSuccess {
     fn from(answered: PostgresResult) -> Self {
         match answered {
-            PostgresResult::Replicates(replication, _) => Self::Replicates(replication),
+            PostgresResult::Replicates { replication, .. } => Self::Replicates(replication),
             PostgresResult::Full(why) => Self::Degraded(why),
         }
     }
@@ -166,8 +179,11 @@ fn parse_first_row(messages: &[SimpleQueryMessage]) -> Option<PostgresResult> {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
     })?;
-    let replication = parse_replication(row)?;
-    Some(PostgresResult::Replicates(replication, parse_log_position(row)))
+    Some(PostgresResult::Replicates {
+        replication: parse_replication(row)?,
+        log_position: parse_column(row, 4),
+        system_id: parse_column(row, 5),
+    })
 }
 
 fn parse_replication(row: &SimpleQueryRow) -> Option<ReplicationState> {
@@ -187,8 +203,8 @@ fn parse_replication(row: &SimpleQueryRow) -> Option<ReplicationState> {
     Some(ReplicationState { role, timeline })
 }
 
-fn parse_log_position(row: &SimpleQueryRow) -> Option<u64> {
-    row.try_get(4).ok()??.parse().ok()
+fn parse_column<T: FromStr>(row: &SimpleQueryRow, at: usize) -> Option<T> {
+    row.try_get(at).ok()??.parse().ok()
 }
 
 fn convert_error(error: &tokio_postgres::Error) -> ProbeError {

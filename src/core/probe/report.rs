@@ -21,6 +21,8 @@ pub struct ProbeReport {
     pub replication: Option<ReplicationState>,
     /// Position in the write-ahead log, in bytes, up to which a primary has written it or a replica has replayed it.
     pub log_position: Option<u64>,
+    /// System identifier of the database of a PostgreSQL server.
+    pub system_id: Option<i64>,
     /// Message about reported usage values that are invalid.
     pub refused: Option<String>,
     /// Time from the start until the result was known.
@@ -37,6 +39,7 @@ impl ProbeReport {
             usage: ResourceUsage::default(),
             replication: None,
             log_position: None,
+            system_id: None,
             refused: None,
             total,
         }
@@ -65,6 +68,7 @@ pub(super) struct ProbeMeasurements {
     pub(super) usage: ResourceUsage,
     pub(super) replication: Option<ReplicationState>,
     pub(super) log_position: Option<u64>,
+    pub(super) system_id: Option<i64>,
     pub(super) refused: Option<String>,
 }
 

@@ -22,7 +22,7 @@ use super::snapshot::{PoolObservers, PoolView, View, ViewIndex};
 use super::tiers::{NodeRank, TierRules, Tiers, node_rank};
 use super::verdict::VoteTally;
 use crate::balance::weight;
-use crate::model::{Catalog, Members, Pool, Verdict};
+use crate::model::{Catalog, KnownTimelines, Members, Pool, Verdict};
 
 /// Creates the first view of a peer, in which only literal addresses are known.
 pub fn first_view(catalog: &Catalog, members: Arc<Members>, now: Instant) -> View {
@@ -184,11 +184,13 @@ impl<'v> ViewDraft<'v> {
                 regions: &next.regions,
                 tally,
                 near: &near,
+                saved_timelines: &next.saved_timelines,
                 judged: still_valid.map(|pool| pool.instances.with_nodes()),
             };
             Arc::new(build_pool(draft, context, now))
         });
         next.pools = pools.collect();
+        next.drop_outdated_timelines(previous);
 
         let due = next.pools.iter().filter_map(|pool| pool.due).chain(stale_at).min();
         View { doubtful, due, ..next }
@@ -319,6 +321,7 @@ struct AssessmentContext<'n> {
     regions: &'n Regions,
     tally: Arc<VoteTally>,
     near: &'n NearbyObservers,
+    saved_timelines: &'n KnownTimelines,
     /// The nodes of the previous view, if nothing has changed that affects all nodes. A node that is the same there
     /// keeps its verdict.
     judged: Option<&'n [Arc<NodeView>]>,
@@ -333,7 +336,7 @@ fn build_pool(draft: PoolDraft<'_>, context: AssessmentContext<'_>, now: Instant
     let due = judge_and_weigh_nodes(&pool, &mut nodes, &context, now);
 
     let previous_roles = previous.and_then(|previous| previous.roles.as_deref());
-    let roles = ReplicationRoles::from_nodes(&pool, &nodes, previous_roles, now).map(Arc::new);
+    let roles = ReplicationRoles::from_nodes(&pool, &nodes, previous_roles, context.saved_timelines, now).map(Arc::new);
     let catalog_node_count = pool.nodes.len();
     let instances = Instances::new(nodes, catalog_node_count);
     let catalog_nodes = instances.with_nodes()[..catalog_node_count].to_vec();

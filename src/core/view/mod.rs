@@ -39,6 +39,7 @@ mod regions;
 mod released;
 mod replication_roles;
 mod roles;
+mod saved_timelines;
 mod session_hash;
 mod sessions;
 mod shifts;

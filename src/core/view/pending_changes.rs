@@ -240,6 +240,7 @@ impl View {
                 let begins_to_fail = observation.streak < 0 && before.streak >= 0;
                 observation.vote != before.vote
                     || begins_to_fail
+                    || observation.system_id != before.system_id
                     || role_and_timeline(observation.replication) != role_and_timeline(before.replication)
             }),
             Event::DrainKnown { node, begun, since } => {

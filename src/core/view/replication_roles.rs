@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::node_view::NodeView;
+use super::saved_timelines::{newest_saved_timeline, reported_timelines};
 use super::tiers::{NodeRank, node_rank};
-use crate::model::{AdminState, ListenerRole, NodeKey, Pool, PostgresRole, ReplicationState, Verdict};
+use crate::model::{AdminState, KnownTimelines, ListenerRole, NodeKey, Pool, PostgresRole, ReplicationState, Verdict};
 
 /// Replication roles of the PostgreSQL servers in a pool.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct ReplicationRoles {
     /// Newest timeline that any of the servers has reached.
     pub(super) newest: u32,
+    /// The timelines that the servers have reported since this peer started.
+    pub(super) reported: KnownTimelines,
     /// Positions of the servers on that timeline that report themselves as the primary. If there is only one, it is the
     /// primary.
     pub(super) primaries: Vec<usize>,
@@ -33,6 +36,7 @@ impl ReplicationRoles {
         pool: &Pool,
         nodes: &[Arc<NodeView>],
         previous: Option<&Self>,
+        saved: &KnownTimelines,
         now: Instant,
     ) -> Option<Self> {
         let check = pool.checks.postgres()?;
@@ -42,6 +46,7 @@ impl ReplicationRoles {
             .filter(|node| is_in_service(node))
             .filter_map(|node| node.replication)
             .map(|replication| replication.timeline)
+            .chain(newest_saved_timeline(nodes, saved))
             .max()
             .unwrap_or_default();
 
@@ -64,6 +69,7 @@ impl ReplicationRoles {
 
         let mut roles = Self {
             newest: newest_timeline,
+            reported: reported_timelines(nodes),
             primaries: Self::resolve_primary_conflict(primaries, nodes),
             is_split: has_outdated_primary,
             headless_since: None,

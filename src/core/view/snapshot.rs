@@ -15,8 +15,8 @@ use super::tiers::Tiers;
 use super::verdict::VoteTally;
 use crate::balance::PoolActivity;
 use crate::model::{
-    AdminState, Health, Members, Node, NodeHealthReport, NodeId, NodeKey, PeerId, Pool, PoolName, RegionName, Route,
-    Verdict,
+    AdminState, Health, KnownTimelines, Members, Node, NodeHealthReport, NodeId, NodeKey, PeerId, Pool, PoolName,
+    RegionName, Route, Verdict,
 };
 use crate::route::{ClientLists, Table};
 
@@ -41,6 +41,8 @@ pub struct View {
     pub(super) dropped: u64,
     /// Number of times that a drain deadline changed without a new catalog.
     pub(super) deadlines_moved: u64,
+    /// Timelines from before the start of this peer, of PostgreSQL servers that have not reported one since.
+    pub(super) saved_timelines: KnownTimelines,
 }
 
 /// Routes as configured, and the table that is compiled from them.

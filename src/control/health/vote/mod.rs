@@ -50,6 +50,8 @@ pub(super) struct Finding {
     pub(super) replication: Option<ReplicationState>,
     /// Log position up to which the server has written or replayed.
     pub(super) log_position: Option<u64>,
+    /// System identifier of the server's database.
+    pub(super) system_id: Option<i64>,
     /// Result of the check, as text for users.
     pub(super) text: String,
 }
@@ -63,6 +65,7 @@ impl Finding {
             usage: ResourceUsage::default(),
             replication: None,
             log_position: None,
+            system_id: None,
             text,
         }
     }
@@ -133,6 +136,7 @@ pub(super) struct CheckState {
     latency: Option<Duration>,
     usage: ResourceUsage,
     replication: Option<ReplicationState>,
+    system_id: Option<i64>,
     lag: Lag,
     /// Largest lag of a healthy replica; with more it is degraded.
     lag_max: Option<Duration>,
@@ -177,6 +181,7 @@ impl CheckState {
             latency: None,
             usage: ResourceUsage::default(),
             replication: None,
+            system_id: None,
             lag: Lag::default(),
             lag_max: check.lag_max(),
             last_result: if periodic {
@@ -235,6 +240,7 @@ impl CheckState {
         }
         if check.lag_max().is_none() {
             self.replication = None;
+            self.system_id = None;
         }
     }
 
@@ -379,6 +385,7 @@ impl CheckState {
             }
             Ok(condition) => {
                 self.usage = finding.usage;
+                self.system_id = finding.system_id.or(self.system_id);
                 let grade_by_lag = self.update_replication(finding.replication, now);
                 self.apply_success(grade_by_lag.unwrap_or(condition), finding.connect);
                 // Only a check that began after the suspicion can disprove it.
@@ -419,6 +426,7 @@ impl CheckState {
         self.latency = None;
         self.usage = ResourceUsage::default();
         self.replication = None;
+        self.system_id = None;
     }
 
     /// Returns whether the node needs further checks.
@@ -471,6 +479,7 @@ impl CheckState {
             latency: if self.periodic { self.latency } else { None },
             usage,
             replication: self.replication,
+            system_id: self.system_id,
             last_result: self.last_result.clone(),
             checks_total: self.checks_total,
             checks_failed: self.checks_failed,
@@ -493,6 +502,7 @@ impl CheckState {
         self.down_since = None;
         self.latency = None;
         self.replication = None;
+        self.system_id = None;
         self.usage = ResourceUsage::default();
     }
 

@@ -16,7 +16,9 @@ use super::peer_reports::{ObserverSet, Observers};
 use super::regions::Regions;
 use super::snapshot::{RouteSet, View};
 use crate::balance::NodeActivity;
-use crate::model::{Catalog, Health, Members, Node, NodeKey, Observation, Pool, ResourceUsage, Strategy, Verdict};
+use crate::model::{
+    Catalog, Health, KnownTimelines, Members, Node, NodeKey, Observation, Pool, ResourceUsage, Strategy, Verdict,
+};
 
 impl<'v> ViewDraft<'v> {
     /// Replaces the catalog of the view, unless nothing in it is new.
@@ -202,6 +204,7 @@ impl View {
             due: None,
             dropped: 0,
             deadlines_moved: 0,
+            saved_timelines: KnownTimelines::new(),
         }
     }
 

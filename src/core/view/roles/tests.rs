@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::model::{
-    AdminState, Catalog, Check, CheckKind, Health, Member, Members, Node, NodeId, NodeKey, Observation, PanicMode,
-    Pool, PoolName, PostgresCheck, PostgresRole, RegionName, RetainedShare, Shift,
+    AdminState, Catalog, Check, CheckKind, Health, KnownTimeline, Member, Members, Node, NodeId, NodeKey, Observation,
+    PanicMode, Pool, PoolName, PostgresCheck, PostgresRole, RegionName, RetainedShare, Shift,
 };
 use crate::sys::{self, Rng};
 use crate::view::{Event, PickContext, ViewChanges, first_view};
@@ -345,4 +345,73 @@ fn writes_wait_for_a_draining_or_suspect_primary() {
         take(&refused, ListenerRole::Writer, &mut Rng::from_seed(1)),
         Err(UnavailableError::NoPrimary)
     );
+}
+
+/// Returns the view after `db-0` has reported to be the primary of timeline 4, of the database with this id.
+fn observe_first_primary(view: &View, system_id: Option<i64>, now: Instant) -> View {
+    let observation = Observation {
+        vote: Some(Health::Up),
+        reached_before: true,
+        replication: Some(ReplicationState {
+            role: PostgresRole::Primary,
+            timeline: 4,
+        }),
+        system_id,
+        ..Observation::default()
+    };
+    let mut changes = ViewChanges::default();
+    changes.add(
+        view,
+        Event::Observed {
+            node: key(0),
+            observation,
+        },
+    );
+    view.with_changes(changes, now)
+}
+
+fn key(at: usize) -> NodeKey {
+    NodeKey::of(&id(at), &"192.0.2.1:5432".parse().unwrap())
+}
+
+#[test]
+fn a_saved_timeline_counts_until_its_server_reports_or_is_removed() {
+    let now = sys::now();
+    let writer = |view: &View| take(view, ListenerRole::Writer, &mut Rng::from_seed(1)).ok();
+    let restarted = |saved_id, reported_id| {
+        let known = KnownTimeline {
+            timeline: 5,
+            system_id: saved_id,
+        };
+        let first = view(pool(2), now).with_saved_timelines([(key(1), known)].into());
+        observe_first_primary(&first, reported_id, now)
+    };
+    for (saved_id, reported_id, expected) in [
+        (Some(-7), Some(-7), None),
+        (None, Some(-7), None),
+        (Some(-7), None, None),
+        (Some(-7), Some(8), Some("db-0")),
+    ] {
+        let view = restarted(saved_id, reported_id);
+        assert_eq!(writer(&view).as_deref(), expected, "{saved_id:?} {reported_id:?}");
+        assert_eq!(
+            view.known_timelines()[&key(1)].timeline,
+            5,
+            "it outlasts another restart"
+        );
+    }
+
+    let waiting = restarted(Some(-7), Some(-7));
+    let rebuilt = observe(&waiting, &["P4", "R4"], now);
+    assert_eq!(writer(&rebuilt).as_deref(), Some("db-0"));
+    assert_eq!(rebuilt.known_timelines()[&key(1)].timeline, 4);
+
+    let with_nodes = |view: &View, count| {
+        let mut changes = ViewChanges::default();
+        changes.add(view, Event::Catalog(Arc::new(Catalog::new(vec![pool(count)]).unwrap())));
+        view.with_changes(changes, now)
+    };
+    let removed = with_nodes(&waiting, 1);
+    assert_eq!(writer(&removed).as_deref(), Some("db-0"));
+    assert_eq!(writer(&with_nodes(&removed, 2)).as_deref(), Some("db-0"));
 }
