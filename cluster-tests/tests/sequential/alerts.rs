@@ -239,7 +239,7 @@ address = \"10.77.0.5:9100\"
         const CHECK: &str = "{ type = \"http\", path = \"/load\", interval = \"250ms\", timeout = \"9s\", fall = 200 }";
         let special = ClusterOptions {
             node_lines: vec!["server = \"s-0\""],
-            pool_lines: vec!["failover = { hot_for = \"1s\", cpu_percent = \"never\", memory_mb = \"never\" }"],
+            pool_lines: vec!["failover = { hot_for = \"1s\", cpu_percent = \"never\", memory_mb = 20000 }"],
             catalog: SERVERS,
             spares: 1,
             ..ClusterOptions::default()

@@ -154,8 +154,15 @@ fn describe_setup(handles: &Handles, settings: &PeerSettings, shared_version: Op
         }
     }
 
+    let proxies = listeners
+        .iter()
+        .filter(|listener| matches!(listener.protocol, Protocol::Proxy(_)));
+    let mut exit_pools: Vec<_> = proxies.map(|listener| listener.pool.clone()).collect();
+    exit_pools.retain(|pool| !pool.is_none());
+
     ServingSetup {
         listeners: summaries.collect(),
+        exit_pools,
         addresses: handles
             .addresses
             .list()

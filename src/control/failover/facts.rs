@@ -89,6 +89,8 @@ pub struct NodeFacts {
     pub cpu_percent: Option<f64>,
     /// Memory usage in millions of bytes.
     pub memory_mb: Option<f64>,
+    /// True if the node is an exit: a proxy through which clients reach the internet.
+    pub is_exit: bool,
     /// Health score of the node; `None` if only latency and connections are known.
     pub score: Option<f64>,
     /// Result of the test whether endpoints are reachable through the node; `None`: not tested.
@@ -108,6 +110,7 @@ impl NodeFacts {
             connections: 0,
             cpu_percent: None,
             memory_mb: None,
+            is_exit: false,
             score: None,
             reaches_endpoints: None,
             down_because: String::new(),

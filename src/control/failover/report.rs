@@ -82,11 +82,13 @@ pub(super) fn own_region_healthy_for(view: &View, now: Instant) -> Option<Durati
 
 /// Returns the facts about the nodes of pools that have failover, scaling, or a plan in progress. The function
 /// `reaches` returns whether a test endpoint is reachable through a node, if a speed test has found that out.
+/// `has_exits` returns whether the nodes of a pool are exits.
 pub(super) fn node_facts(
     view: &View,
     managed: &ManagedState,
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
     reaches: &dyn Fn(&Node) -> Option<bool>,
+    has_exits: &dyn Fn(&Pool) -> bool,
 ) -> BTreeMap<NodeId, NodeFacts> {
     let drivers = reports.values().flat_map(|(_, report)| &report.executor.drivers);
     let usage: BTreeMap<&NodeId, &NodeUsage> = drivers
@@ -101,10 +103,14 @@ pub(super) fn node_facts(
 
     let mut nodes = BTreeMap::new();
     for pool in pools {
+        let is_exit = has_exits(pool.settings());
         for node in &pool.nodes {
             let id = &node.settings().id;
             let driver_usage = usage.get(id).copied();
-            nodes.insert(id.clone(), facts_of_node(view, pool, node, driver_usage, reaches));
+            nodes.insert(
+                id.clone(),
+                facts_of_node(view, pool, node, driver_usage, reaches, is_exit),
+            );
         }
     }
     nodes
@@ -117,6 +123,7 @@ fn facts_of_node(
     node: &NodeView,
     driver_usage: Option<&NodeUsage>,
     reaches: &dyn Fn(&Node) -> Option<bool>,
+    is_exit: bool,
 ) -> NodeFacts {
     let verdict = pool.cluster_verdict(node);
     let has_measurements = node.usage != ResourceUsage::default();
@@ -131,6 +138,7 @@ fn facts_of_node(
             .and_then(|usage| usage.cpu_percent)
             .or(node.usage.cpu_percent),
         memory_mb: driver_usage.and_then(|usage| usage.memory_mb).or(node.usage.memory_mb),
+        is_exit,
         score: has_measurements.then(|| node.measured_score()),
         // If speed tests were turned off for the pool, the last result is stale and must not count.
         reaches_endpoints: if has_speed_test { reaches(node.settings()) } else { None },

@@ -151,7 +151,14 @@ const ROWS: [MoveTrigger; 5] = [
     },
     MoveTrigger {
         name: "score_critical",
-        sees: |node, _| {
+        sees: |node, failover| {
+            // The score falls with the usage, so it would move the same healthy nodes as a limit.
+            let limits = [failover.cpu_percent, failover.memory_mb];
+            let has_limit = limits.iter().any(|limit| limit.for_node(node.is_exit).is_some());
+            if !node.is_exit && !has_limit {
+                return TriggerState::No;
+            }
+
             let Some(score) = node.score else {
                 return TriggerState::NotKnown;
             };
@@ -165,13 +172,27 @@ const ROWS: [MoveTrigger; 5] = [
     },
     MoveTrigger {
         name: "cpu",
-        sees: |node, failover| compare_with_limit("CPU", "%", node.cpu_percent, failover.cpu_percent),
+        sees: |node, failover| {
+            compare_with_limit(
+                "CPU",
+                "%",
+                node.cpu_percent,
+                failover.cpu_percent.for_node(node.is_exit),
+            )
+        },
         lasts: |failover| failover.hot_for,
         may_follow_node: true,
     },
     MoveTrigger {
         name: "memory",
-        sees: |node, failover| compare_with_limit("memory", "MB", node.memory_mb, failover.memory_mb),
+        sees: |node, failover| {
+            compare_with_limit(
+                "memory",
+                "MB",
+                node.memory_mb,
+                failover.memory_mb.for_node(node.is_exit),
+            )
+        },
         lasts: |failover| failover.hot_for,
         may_follow_node: true,
     },
@@ -238,6 +259,7 @@ impl TriggerTimers {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::UsageLimit;
     use evenkeel_core::sys;
 
     use super::*;
@@ -245,6 +267,7 @@ mod tests {
     fn node() -> NodeFacts {
         NodeFacts {
             verdict: Verdict::Up,
+            is_exit: true,
             ..NodeFacts::from_address("192.0.2.1:80".parse().unwrap())
         }
     }
@@ -336,6 +359,32 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_is_no_exit_moves_for_its_usage_only_with_a_written_limit() {
+        let begin = sys::now();
+        let reason = |memory_mb: UsageLimit, score: f64| {
+            let busy = NodeFacts {
+                is_exit: false,
+                cpu_percent: Some(97.0),
+                memory_mb: Some(6_000.0),
+                score: Some(score),
+                ..node()
+            };
+            let failover = FailoverPolicy {
+                memory_mb,
+                ..FailoverPolicy::default()
+            };
+            let mut timers = TriggerTimers::default();
+            timers.find_move_reason(&busy, &failover, begin);
+            let reason = timers.find_move_reason(&busy, &failover, begin + Duration::from_secs(3_600));
+            reason.map(|reason| reason.trigger)
+        };
+        assert_eq!(reason(FailoverPolicy::default().memory_mb, 55.0), None);
+        assert_eq!(reason(UsageLimit::Written(Some(8_000.0)), 80.0), None);
+        assert_eq!(reason(UsageLimit::Written(Some(4_000.0)), 80.0), Some("memory"));
+        assert_eq!(reason(UsageLimit::Written(Some(8_000.0)), 55.0), Some("score_critical"));
+    }
+
+    #[test]
     fn disabled_triggers_and_unknown_verdicts_move_no_node() {
         let begin = sys::now();
         let hot = NodeFacts {
@@ -344,8 +393,8 @@ mod tests {
             ..node()
         };
         let never = FailoverPolicy {
-            cpu_percent: None,
-            memory_mb: None,
+            cpu_percent: UsageLimit::Written(None),
+            memory_mb: UsageLimit::Written(None),
             ..FailoverPolicy::default()
         };
         let mut timers = TriggerTimers::default();

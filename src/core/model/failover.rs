@@ -54,6 +54,26 @@ impl FailoverMode {
     pub const ALL: [(&'static str, Self); 2] = [("immediate", Self::Immediate), ("graceful", Self::Graceful)];
 }
 
+/// The usage of CPU or memory above which a node is moved.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum UsageLimit {
+    /// The limit if users have written none. It applies only to exits: they have no state, and a new one uses little.
+    /// An application would need as much on any server, and a move only interrupts it.
+    ForExits(f64),
+    /// The limit that users have written; `None`: never.
+    Written(Option<f64>),
+}
+
+impl UsageLimit {
+    /// Returns the limit for an exit, or for another node; `None`: there is none.
+    pub fn for_node(self, is_exit: bool) -> Option<f64> {
+        match self {
+            Self::ForExits(limit) => is_exit.then_some(limit),
+            Self::Written(limit) => limit,
+        }
+    }
+}
+
 const DRIVER: Text<FailoverDriver> = Text::new(
     "\"static\", or the name of a [[driver]] in the files of peers",
     |text| {
@@ -94,12 +114,16 @@ section! {
         down_for: Duration = duration("0s", "24h").default("0s"),
         /// A node that uses more than this percentage of the CPU available to it for `hot_for` is moved. See
         /// docs/manual/nodes.md for the nodes whose usage is known.
-        cpu_percent: Option<f64> = Never(Positive(100.0)).default(90),
+        cpu_percent: UsageLimit = Never(Positive(100.0))
+            .optional("90 for exits, otherwise `\"never\"`")
+            .map(|written| written.map_or(UsageLimit::ForExits(90.0), UsageLimit::Written)),
         /// A node that uses more than this much memory for `hot_for` is moved, in MB (1,000,000 bytes). See
         /// docs/manual/nodes.md for the nodes whose usage is known.
-        memory_mb: Option<f64> = Never(Positive(1e8)).default(1_000),
+        memory_mb: UsageLimit = Never(Positive(1e8))
+            .optional("1000 for exits, otherwise `\"never\"`")
+            .map(|written| written.map_or(UsageLimit::ForExits(1_000.0), UsageLimit::Written)),
         /// Time for which CPU or memory usage must be above its limit, or the health score critical, before a node is
-        /// moved.
+        /// moved. The score counts only for exits, and for nodes with one of these limits.
         hot_for: Duration = duration("1s", "24h").default("5m"),
         /// Time that a node may take to be up on its new server. If it takes longer, it is moved back.
         verify_timeout: Duration = duration("1s", "1h").default("1m"),

@@ -82,7 +82,7 @@ pub use electors::{Electors, ElectorsError, ElectorsHash, ElectorsWarning};
 pub use event::{Event, EventKind, PeerEvent, PlanEvent, ShiftEvent, ShiftKind};
 pub use evidence::TrafficFailure;
 pub use exit::{ExitProtocol, ExitSettings, ProxyLogin};
-pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy};
+pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy, UsageLimit};
 pub use foreign_text::sanitize_line;
 pub use geography::{Continent, Country, GeoCodeError, GeoLocation};
 pub use grpc::GrpcStatus;

@@ -35,6 +35,9 @@ pub struct ServingSetup {
     pub addresses: Vec<IpAddr>,
     /// The names of its `[[files]]`, without the shared ones.
     pub folders: Vec<String>,
+    /// The pools of its proxy listeners, whose nodes are exits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exit_pools: Vec<PoolName>,
     /// A hash of the shared listeners and addresses in its catalog; `None` if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_version: Option<String>,

@@ -15,7 +15,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::state::State;
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
-use evenkeel_core::model::{Event, Node, Term};
+use evenkeel_core::model::{Event, ExitSettings, Node, Pool, SpeedTestPath, Term};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::sync::oneshot;
@@ -300,7 +300,9 @@ impl Failover {
             revision: state.applied.revision()?.get(),
             catalog: &state.applied.catalog,
             managed,
-            nodes: node_facts(view, managed, &self.reports.latest, &reaches),
+            nodes: node_facts(view, managed, &self.reports.latest, &reaches, &|pool| {
+                has_exits(pool, state)
+            }),
             regions: region_facts(view, managed, &self.reports.tally),
             requests: self.reports.tally.requests.clone(),
             executors: BTreeMap::new(),
@@ -366,6 +368,21 @@ impl Failover {
             }
         }
     }
+}
+
+/// Returns whether the nodes of a pool are exits: a proxy listener of any peer uses the pool, or its own settings say so.
+fn has_exits(pool: &Pool, state: &State) -> bool {
+    let other_summaries = state.peers.iter().filter_map(|peer| peer.summary.as_ref());
+    let summaries = state.report.summary.iter().chain(other_summaries);
+    let mut setups = summaries.filter_map(|summary| summary.setup.as_ref());
+    let is_tested_through = pool
+        .speed_test
+        .as_ref()
+        .is_some_and(|test| test.way != SpeedTestPath::Direct);
+
+    setups.any(|setup| setup.exit_pools.contains(&pool.name))
+        || is_tested_through
+        || pool.exit != ExitSettings::default()
 }
 
 /// Returns whether traffic is returning to a region after a shift.

@@ -87,6 +87,11 @@ async fn a_new_leader_knows_how_long_a_driver_has_reported_a_high_load() {
     let node = json!({ "id": "us-1", "address": "192.0.2.1:80", "region": "us" });
     let pool = json!({ "name": "exits", "failover": { "driver": "vpn", "hot_for": "300s" }, "node": [node] });
     let (context, _, supervisor) = start(json!({ "pool": [pool] })).await;
+    // Only exits move without a written limit. A proxy listener makes the nodes of its pool exits.
+    let summary = serde_json::from_value(json!({ "setup": { "exit_pools": ["exits"] } })).unwrap();
+    context
+        .state
+        .update(|state| state.report.summary = Some(Arc::new(summary)));
     let events = &context.events;
     let refused_moves = || {
         let events = events.all().into_iter().filter_map(|event| match event.happened {

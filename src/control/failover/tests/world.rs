@@ -176,7 +176,7 @@ impl World {
         let own_region = self.own_region.clone();
         let mut nodes = BTreeMap::new();
         let mut regions: BTreeMap<RegionName, RegionFacts> = BTreeMap::new();
-        for (_, node) in catalog.nodes() {
+        for (pool, node) in catalog.nodes() {
             let verdict = match self.is_serving(&node.address.to_string()) {
                 _ if self.is_restarting => Verdict::Unknown,
                 true => Verdict::Up,
@@ -194,6 +194,7 @@ impl World {
                 connections,
                 cpu_percent,
                 memory_mb,
+                is_exit: pool.name.as_str() == "exits",
                 ..NodeFacts::from_address(node.address.clone())
             };
             nodes.insert(node.id.clone(), facts);
