@@ -1,6 +1,7 @@
 //! The actions of the dashboard that move nodes, exclude servers, shift the traffic of regions and scale pools.
 
 use axum::http::StatusCode;
+use evenkeel_cluster::catalog::ServerUsers;
 use evenkeel_core::model::NodeAddress;
 use evenkeel_core::view::PoolView;
 use maud::Markup;
@@ -82,9 +83,14 @@ fn target_servers(page: &PageContext, id: &str) -> Vec<String> {
 
     let region = node.target_region().unwrap_or(state.members.default_node_region());
     let node_at = |address: &NodeAddress| pool.nodes.iter().find(|other| other.address == *address);
+    let users = ServerUsers::new(catalog);
     let allowed = catalog.servers().iter().filter(|server| {
-        managed.server_obstacle(server, region, page.now_ms).is_none()
-            && managed.move_obstacle(server, node, &failover.by, &node_at).is_none()
+        managed
+            .server_obstacle(server, &pool.name, region, page.now_ms)
+            .is_none()
+            && managed
+                .move_obstacle(server, node, &pool.name, &failover.by, &users, &node_at)
+                .is_none()
     });
     allowed.take(TARGETS_MAX).map(|server| server.id.to_string()).collect()
 }

@@ -74,7 +74,7 @@ pub use managed::{
     AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, Evacuation, FailedMove, ManagedAlert,
     ManagedAlerts, ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer,
     NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures,
-    ServerSnapshot, ShiftChange, SilenceChange, StartedNode, StrategySwitch,
+    ServerSnapshot, ServerUsers, ShiftChange, SilenceChange, StartedNode, StrategySwitch, find_unclear_spares,
 };
 pub use outdated_peers::common_level;
 pub use part::{CatalogSetup, UpcomingCatalog};

@@ -220,7 +220,7 @@ const ROWS: [Constraint; 16] = [
                 .filter(|executor| executor.drivers.contains_key(driver));
             let is_elsewhere =
                 executors.all(|executor| executor.is_outside(region) && executor.ignoring_regions.contains(driver));
-            (is_elsewhere && !facts.has_server_in(region)).then(|| {
+            (is_elsewhere && !facts.has_server_in(proposal.pool, region)).then(|| {
                 format!(
                     "region \"{region}\" has no [[server]], and all peers with a working driver \"{driver}\" are in \
                         other regions; add a [[server]], or a peer in this region that has the driver"

@@ -68,7 +68,7 @@ impl DownNodes {
         // The replacement needs a server: another one, or the same one if the old container has ended.
         let replaceable = down.filter(|(node, _)| {
             node.admin == AdminState::Enabled
-                && (has_other_server(node, region, facts) || has_ended(node, pool, facts))
+                && (has_other_server(node, pool, region, facts) || has_ended(node, pool, facts))
                 && !has_failed_to_stop(&node.id, facts)
         });
         let longest_down = replaceable.max_by_key(|(_, down_for)| *down_for)?;
@@ -123,7 +123,7 @@ impl DownNodes {
     /// Returns whether failover can move a node to another server of its region.
     fn can_be_moved(&self, node: &Node, pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> bool {
         pool.failover.as_ref().is_some_and(|failover| failover.enabled)
-            && other_servers(node, region, facts).any(|server| !self.unreachable.contains(&server.id))
+            && other_servers(node, pool, region, facts).any(|server| !self.unreachable.contains(&server.id))
     }
 }
 
@@ -143,14 +143,20 @@ fn is_at_max_nodes(pool: &Pool, region: &RegionName, lost: &LostNodes, facts: &F
 }
 
 /// Returns whether another node could run elsewhere: on another server of the region, or without one.
-fn has_other_server(node: &Node, region: &RegionName, facts: &Facts<'_>) -> bool {
-    !facts.has_server_in(region) || other_servers(node, region, facts).next().is_some()
+fn has_other_server(node: &Node, pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> bool {
+    !facts.has_server_in(pool, region) || other_servers(node, pool, region, facts).next().is_some()
 }
 
-/// Returns the servers of a region on which a node does not run, without blacklisted ones.
-fn other_servers<'a>(node: &Node, region: &RegionName, facts: &Facts<'a>) -> impl Iterator<Item = &'a Server> {
+/// Returns the servers of a pool in a region on which a node does not run, without blacklisted ones.
+fn other_servers<'a>(
+    node: &Node,
+    pool: &Pool,
+    region: &RegionName,
+    facts: &Facts<'a>,
+) -> impl Iterator<Item = &'a Server> {
     facts.catalog.servers().iter().filter(move |server| {
         server.region == *region
+            && server.admits(&pool.name)
             && node.server.as_ref() != Some(&server.id)
             && !facts.managed.is_blacklisted(&server.id, facts.wall_now_ms)
     })

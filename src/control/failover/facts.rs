@@ -55,9 +55,12 @@ impl<'a> Facts<'a> {
         node.region.as_ref().unwrap_or(self.home)
     }
 
-    /// Returns whether the settings have a server in a region.
-    pub(super) fn has_server_in(&self, region: &RegionName) -> bool {
-        self.catalog.servers().iter().any(|server| server.region == *region)
+    /// Returns whether the settings have a server for a pool in a region.
+    pub(super) fn has_server_in(&self, pool: &Pool, region: &RegionName) -> bool {
+        self.catalog
+            .servers()
+            .iter()
+            .any(|server| server.region == *region && server.admits(&pool.name))
     }
 
     /// Returns the region in which a node has to run. Its server may be in another one now.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::Plan;
+use evenkeel_cluster::catalog::{Plan, ServerUsers};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
     DriverName, FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, RegionName, Server, ServerCandidate, ServerId,
@@ -97,6 +97,7 @@ impl Machine {
             region: request.region,
             by: method,
             only: request.to.as_ref(),
+            users: &ServerUsers::new(facts.catalog),
             reason: &request.reason,
         };
         match request.plan {
@@ -347,6 +348,7 @@ fn choose_server(
         region,
         by: &method,
         only: None,
+        users: &ServerUsers::new(facts.catalog),
         reason: &pending.reason,
     };
 

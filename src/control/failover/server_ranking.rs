@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures};
+use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures, ServerUsers};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
     FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerCandidate, ServerId,
@@ -43,6 +43,8 @@ pub(super) struct PlacementRequest<'a> {
     pub by: &'a FailoverDriver,
     /// Server that an operator has selected.
     pub only: Option<&'a ServerId>,
+    /// The pools that may run on each server.
+    pub users: &'a ServerUsers<'a>,
     /// Reason for the plan.
     pub reason: &'a PlanReason,
 }
@@ -70,8 +72,8 @@ pub(super) fn rank_servers(
 ) -> ServerRanking {
     let is_considered = |server: &&Server| match placement.only {
         Some(only) => *only == server.id,
-        // Servers of other regions are not even listed as excluded.
-        None => server.region == *placement.region,
+        // Servers of other regions or pools are not even listed as excluded.
+        None => server.region == *placement.region && server.admits(&placement.pool.name),
     };
 
     let node_counts = count_nodes_by_server(facts);
@@ -114,16 +116,20 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
     if facts.catalog.server(&server.id).is_none() {
         return Some("it was removed from the catalog".to_owned());
     }
+    let pool = &placement.pool.name;
     if let Some(obstacle) = facts
         .managed
-        .server_obstacle(server, placement.region, facts.wall_now_ms)
+        .server_obstacle(server, pool, placement.region, facts.wall_now_ms)
     {
         return Some(obstacle.to_string());
     }
 
     let node = placement.node?;
     let node_at = |address: &NodeAddress| placement.pool.nodes.iter().find(|other| other.address == *address);
-    if let Some(obstacle) = facts.managed.move_obstacle(server, node, placement.by, &node_at) {
+    if let Some(obstacle) = facts
+        .managed
+        .move_obstacle(server, node, pool, placement.by, placement.users, &node_at)
+    {
         return Some(obstacle.to_string());
     }
     if was_left_with_same_load(server, node, placement.reason, facts) {

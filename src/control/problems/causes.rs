@@ -73,6 +73,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         | Code::StandbyWithoutListener
         | Code::ServerDown
         | Code::NoSpareServer
+        | Code::UnclearSpare
         | Code::Alert => return None,
     };
     Some(cause)

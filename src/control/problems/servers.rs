@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use evenkeel_cluster::catalog::{Evacuation, ManagedState};
+use evenkeel_cluster::catalog::{Evacuation, ManagedState, ServerUsers};
 use evenkeel_core::model::{Catalog, FailoverDriver, Node, NodeAddress, Pool, PoolName, RegionName, Server};
 
 use super::names::{NAMES_MAX, join_names, place};
@@ -18,6 +18,7 @@ pub fn server_problems(catalog: &Catalog, managed: &ManagedState, home: &RegionN
     let search = ServerSearch {
         catalog,
         managed,
+        users: ServerUsers::new(catalog),
         home,
         now_ms,
     };
@@ -69,6 +70,7 @@ fn group_evacuations<'a>(catalog: &Catalog, managed: &'a ManagedState) -> Vec<Ev
 struct ServerSearch<'a> {
     catalog: &'a Catalog,
     managed: &'a ManagedState,
+    users: ServerUsers<'a>,
     home: &'a RegionName,
     now_ms: u64,
 }
@@ -126,8 +128,12 @@ impl ServerSearch<'_> {
         for node in &pool.nodes {
             let region = node.target_region().unwrap_or(self.home);
             let is_allowed = |server: &Server| {
-                managed.server_obstacle(server, region, self.now_ms).is_none()
-                    && managed.move_obstacle(server, node, by, &node_at).is_none()
+                managed
+                    .server_obstacle(server, &pool.name, region, self.now_ms)
+                    .is_none()
+                    && managed
+                        .move_obstacle(server, node, &pool.name, by, &self.users, &node_at)
+                        .is_none()
             };
             let is_reported = problems.iter().any(|problem| problem.region.as_ref() == Some(region));
             if is_reported || known_spares.iter().any(|server| is_allowed(server)) {

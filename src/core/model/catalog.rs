@@ -124,6 +124,19 @@ impl CatalogParts {
                 s.warn("acme", warning);
             }
         }
+
+        self.warn_of_unknown_pools_of_servers(s);
+    }
+
+    /// This is no error, because the servers that a command lists are read without the pools.
+    fn warn_of_unknown_pools_of_servers(&self, s: &mut SectionReader<'_>) {
+        let known: HashSet<&PoolName> = self.pools.iter().map(|pool| &pool.name).collect();
+        for server in &self.servers {
+            if let Some(pool) = server.pools.iter().find(|pool| !known.contains(pool)) {
+                let message = format!("there is no pool \"{pool}\"; correct the name, or remove it");
+                s.reader.warn(&format!("server \"{}\" pools", server.id), message);
+            }
+        }
     }
 
     /// Checks that regions and servers are unique, and that each server that a node names exists.

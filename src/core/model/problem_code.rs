@@ -112,6 +112,7 @@ problem_codes! {
     RegionFailing = "region_failing",
     ServerDown = "server_down",
     NoSpareServer = "no_spare_server",
+    UnclearSpare = "unclear_spare",
     Alert = "alert",
 }
 

@@ -8,9 +8,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::address::{AddressError, Host, NodeAddress};
-use super::bounds::{LABEL_BYTES_MAX, LABELS_MAX};
-use crate::model::{RegionName, ServerId};
-use crate::settings::{SettingType, Text, TextTable, section};
+use super::bounds::{LABEL_BYTES_MAX, LABELS_MAX, POOLS_MAX};
+use crate::model::{PoolName, RegionName, ServerId};
+use crate::settings::{CatalogLevel, ListOf, SettingType, Text, TextTable, section};
 
 /// The address of a server: a host name or an IP address, optionally with a port.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -90,8 +90,18 @@ section! {
         /// Address of the server. Before a node moves there, its port is tested by a TCP connection. Leave out a port
         /// that accepts only UDP.
         address: ServerAddress = ADDRESS.required("10.0.0.1"),
+        /// Pools whose nodes may be moved to this server, or started on it. Empty: any pool with a driver. With the
+        /// driver `static`, a pool uses such a server only if the application of no other pool may run there.
+        pools: Vec<PoolName> = ListOf(PoolName::SETTING, POOLS_MAX).default_empty().since(CatalogLevel::V0_4),
         /// Labels of your choice, for drivers and people.
         labels: BTreeMap<Arc<str>, Arc<str>> = LABELS.default_empty(),
+    }
+}
+
+impl Server {
+    /// Returns whether `pools` permits the nodes of this pool.
+    pub fn admits(&self, pool: &PoolName) -> bool {
+        self.pools.is_empty() || self.pools.contains(pool)
     }
 }
 

@@ -14,6 +14,7 @@ mod plan;
 mod plan_changes;
 mod region_changes;
 mod server;
+mod server_users;
 mod shift;
 mod silence;
 mod strategy_switch;
@@ -33,6 +34,7 @@ pub use node::{ContainerAddressChange, ManagedNode, NodeLoad, NodeMove, StartedN
 pub use placement::PlacementObstacle;
 pub use plan::{Plan, PlanAttempt, PlanChange, ServerSnapshot};
 pub use server::ManagedServer;
+pub use server_users::{ServerUsers, find_unclear_spares};
 pub use shift::{ManagedShift, ShiftChange};
 pub use silence::{ManagedSilence, SilenceChange};
 pub use strategy_switch::StrategySwitch;

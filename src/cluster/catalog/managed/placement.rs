@@ -2,15 +2,21 @@
 
 use std::fmt;
 
-use evenkeel_core::model::{FailoverDriver, Node, NodeAddress, NodeId, RegionName, Server, ServerAddress};
+use evenkeel_core::model::{FailoverDriver, Node, NodeAddress, NodeId, PoolName, RegionName, Server, ServerAddress};
 
-use super::ManagedState;
+use super::{ManagedState, ServerUsers};
 
 /// The reason why a node cannot be moved to a server, or started there.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum PlacementObstacle<'a> {
     /// The server is in this other region.
     OtherRegion(&'a RegionName),
+    /// The `pools` of the server do not have the pool of the node.
+    OfOtherPools,
+    /// A node of this other pool runs where the node would be.
+    UsedByPool(&'a PoolName),
+    /// The server may be a spare of this other pool.
+    MayBeOfPool(&'a PoolName),
     /// An operator has excluded the server, for this reason.
     Blacklisted(&'a str),
     /// The node runs on the server.
@@ -25,6 +31,9 @@ impl fmt::Display for PlacementObstacle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherRegion(region) => write!(f, "it is in region \"{region}\""),
+            Self::OfOtherPools => f.write_str("it belongs to other pools"),
+            Self::UsedByPool(pool) => write!(f, "it runs pool \"{pool}\""),
+            Self::MayBeOfPool(pool) => write!(f, "it may run pool \"{pool}\"; write `pools` in its [[server]]"),
             Self::Blacklisted("") => f.write_str("blacklisted"),
             Self::Blacklisted(reason) => write!(f, "blacklisted: {reason}"),
             Self::SameServer => f.write_str("the node is already on this server"),
@@ -35,15 +44,19 @@ impl fmt::Display for PlacementObstacle<'_> {
 }
 
 impl ManagedState {
-    /// Returns the reason why a server takes no node of `region` at all.
+    /// Returns the reason why a server takes no node of `pool` in `region` at all.
     pub fn server_obstacle<'a>(
         &'a self,
         server: &'a Server,
+        pool: &PoolName,
         region: &RegionName,
         wall_now_ms: u64,
     ) -> Option<PlacementObstacle<'a>> {
         if server.region != *region {
             return Some(PlacementObstacle::OtherRegion(&server.region));
+        }
+        if !server.admits(pool) {
+            return Some(PlacementObstacle::OfOtherPools);
         }
         let entry = self.servers.get(&server.id)?;
         entry
@@ -57,7 +70,9 @@ impl ManagedState {
         &self,
         server: &Server,
         node: &Node,
+        pool: &PoolName,
         by: &FailoverDriver,
+        users: &ServerUsers<'a>,
         node_at: &dyn Fn(&NodeAddress) -> Option<&'a Node>,
     ) -> Option<PlacementObstacle<'a>> {
         if node.server.as_ref() == Some(&server.id) {
@@ -71,16 +86,26 @@ impl ManagedState {
         if address == node.address {
             return Some(PlacementObstacle::SameAddress);
         }
-        let neighbor = node_at(&address)?;
-        Some(PlacementObstacle::AddressTaken(&neighbor.id, address))
+        if let Some(neighbor) = node_at(&address) {
+            return Some(PlacementObstacle::AddressTaken(&neighbor.id, address));
+        }
+
+        // Users have written that the application runs at this address, so the node can always return there.
+        if self.address_before_move(node).is_some_and(|written| written == address) {
+            return None;
+        }
+        users.obstacle(server, address.port, pool)
     }
 
     /// Returns the address of a node that is moved by the catalog alone: the host of the server, with the port of the
     /// server or else the one that users wrote for the node. The node may have another port now, from an earlier
     /// server.
     pub fn address_on_server(&self, server: &ServerAddress, node: &Node) -> NodeAddress {
-        let moved = self.nodes.get(&node.id).and_then(|managed| managed.moved.as_ref());
-        let written = moved.and_then(|moved| moved.from_address.parse::<NodeAddress>().ok());
-        server.node_address(written.as_ref().unwrap_or(&node.address))
+        server.node_address(self.address_before_move(node).as_ref().unwrap_or(&node.address))
+    }
+
+    /// Returns the address that users wrote for a node, if the node was moved since.
+    fn address_before_move(&self, node: &Node) -> Option<NodeAddress> {
+        self.nodes.get(&node.id)?.moved.as_ref()?.from_address.parse().ok()
     }
 }

@@ -30,7 +30,7 @@ fn start_fleet(failover: &Value) -> World {
         let count = if region == 0 { 3 } else { 2 };
         (1..=count).map(move |server| {
             let (id, address) = (format!("r{region}-{server}"), address(region, server));
-            json!({ "id": id, "region": format!("r{region}"), "address": address })
+            json!({ "id": id, "region": format!("r{region}"), "address": address, "pools": ["exits", "web"] })
         })
     });
     World::new(&json!({

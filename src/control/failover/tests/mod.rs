@@ -10,6 +10,7 @@ mod moves;
 mod regions;
 mod scaling;
 mod server_choice;
+mod server_pools;
 mod server_recovery;
 mod shifts;
 mod steady_load;
