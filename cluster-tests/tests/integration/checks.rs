@@ -143,6 +143,28 @@ fn an_mqtt_broker_is_up_while_it_accepts_the_credentials() {
 
 #[test]
 #[ignore = "system: needs mariadbd"]
+fn mariadb_counts_no_aborted_connection_for_a_check_that_only_tests_its_port() {
+    let mut server = MariaDb::start();
+    let pool = |name: &str| {
+        Pool::new(name)
+            .checked(&format!("{{ {TIMING} }}"))
+            .nodes([server.address()])
+    };
+    let settings = Settings::default()
+        .serve("tcp", pool("db"))
+        .serve("tcp", pool("with-header").line("proxy_protocol = \"v2\""));
+    let peer = Peer::start(&settings);
+    for node in ["db-1", "with-header-1"] {
+        wait_verdict(&peer, node, "up", "connected");
+    }
+    let aborted = server.query_at(peer.listener("db"), "SHOW GLOBAL STATUS LIKE 'Aborted_connects'");
+    assert_eq!(aborted, "Aborted_connects\t0");
+    server.process().kill();
+    wait_verdict(&peer, "db-1", "down", "connect: refused");
+}
+
+#[test]
+#[ignore = "system: needs mariadbd"]
 fn a_mysql_check_logs_in_so_that_the_server_counts_no_aborted_connection() {
     let mut server = MariaDb::start();
     server.query("CREATE USER evenkeel; CREATE USER locked IDENTIFIED BY 'pw'");

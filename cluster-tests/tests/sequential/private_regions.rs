@@ -572,6 +572,8 @@ name = "eu"
 private = true
 [[pool]]
 name = "web"
+# A node would not notice the default check.
+health = {{ type = "http" }}
 node = [{nodes}]
 "#
         );

@@ -465,13 +465,17 @@ then = {{ {then} }}
 }
 
 #[test]
-fn a_check_that_only_connects_to_mysql_gets_a_warning() {
+fn a_check_that_reads_the_greeting_of_mysql_without_a_login_gets_a_warning() {
     for (port, health, is_warned) in [
-        (3306, "", true),
-        (3306, "health = { type = \"tcp\", interval = \"1s\" }\n", true),
+        (3306, "", false),
+        (3306, "health = { type = \"tcp\", expect = \"MariaDB\" }\n", true),
         (3306, "health = { type = \"mysql\" }\n", false),
-        (3306, "health = { type = \"tcp\", port = 9200 }\n", false),
-        (3307, "", false),
+        (
+            3306,
+            "health = { type = \"tcp\", expect = \"up\", port = 9200 }\n",
+            false,
+        ),
+        (3307, "health = { type = \"tcp\", expect = \"up\" }\n", false),
     ] {
         let text = format!(
             r#"{health}[[pool.node]]

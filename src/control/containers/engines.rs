@@ -12,7 +12,6 @@ use evenkeel_core::sys;
 use evenkeel_driver::{
     DriverStatus, Executor, ExecutorRequest, ExecutorResponse, MeasurementRequest, MeasurementResult,
 };
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -160,8 +159,8 @@ impl ContainerEngines {
         }
 
         // The result must be known before the check times out.
-        let connected = timeout(check.timeout / 2, TcpStream::connect(address)).await;
-        matches!(connected, Ok(Ok(_))).then(|| record.executor.clone())
+        let connected = timeout(check.timeout / 2, sys::test_port(&node.address.host, address)).await;
+        matches!(connected, Ok(Ok(()))).then(|| record.executor.clone())
     }
 
     /// Returns the drivers with this name at other peers, as soon as one of them has the container of the node or all

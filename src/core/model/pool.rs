@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::alert_policy::AlertPolicy;
 use super::check::Checks;
-use super::check_kind::CheckKind;
+use super::check_kind::{CheckKind, TcpCheck};
 use super::exit::ExitSettings;
 use super::failover::FailoverPolicy;
 use super::node::{Node, RunState};
@@ -305,12 +305,11 @@ impl Pool {
         }
     }
 
-    /// Returns whether a TCP check connects to the port of each node, and no check speaks the MySQL protocol.
+    /// Returns whether a TCP check exchanges data at the port of each node, and no check speaks the MySQL protocol.
     fn connects_without_mysql_login(&self) -> bool {
-        let has_tcp_check = self
-            .checks
-            .iter()
-            .any(|check| check.port.is_none() && matches!(check.kind, CheckKind::Tcp(_)));
+        let has_tcp_check = self.checks.iter().any(|check| {
+            check.port.is_none() && matches!(&check.kind, CheckKind::Tcp(tcp) if *tcp != TcpCheck::default())
+        });
         let has_mysql_check = self
             .checks
             .iter()

@@ -48,7 +48,9 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
     let deadline = began + check.timeout;
     let mut measured = ProbeMeasurements::default();
     let only_connect = TcpCheck::default();
-    let is_plain_tcp = target.transport == Transport::Plain && target.proxy_protocol.is_none();
+    // A node never gets the connection that tests its port, and so misses no PROXY header. At a Unix socket, it does.
+    let needs_header = target.proxy_protocol.is_some() && target.host.socket_path().is_some();
+    let is_plain_tcp = target.transport == Transport::Plain && !needs_header;
 
     // Without the box, the future of every check would take as much memory as that of the largest kind.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
@@ -65,6 +67,9 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
         CheckKind::Mysql(user) => Box::pin(mysql::check(target, user, tls, deadline, &mut measured)),
         CheckKind::Grpc(grpc) => Box::pin(grpc::check(target, grpc, tls, deadline, &mut measured)),
         CheckKind::Postgres(postgres) => Box::pin(postgres::check(target, postgres, tls, deadline, &mut measured)),
+        CheckKind::Docker(_) | CheckKind::Exec(_) | CheckKind::None if is_plain_tcp => {
+            Box::pin(tcp::check_port(target, deadline, &mut measured))
+        }
         CheckKind::Docker(_) | CheckKind::Exec(_) | CheckKind::None => {
             Box::pin(tcp::check(target, &only_connect, tls, deadline, &mut measured))
         }

@@ -1,5 +1,5 @@
 //! MySQL check: a login without a password, also to MariaDB. These servers refuse all clients of an address from which
-//! too many connections ended before a login, so a check must not only connect.
+//! too many connections ended before a login, so this check completes the login.
 
 use std::time::{Duration, Instant};
 

@@ -20,7 +20,7 @@ const READ_BYTES: usize = 4 * 1024;
 /// Maximum time to close the connection of a TCP health check after the result is known.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// Runs a health check that only opens a connection without TLS, and returns like [`check`].
+/// Runs a health check that only tests whether a port without TLS is open, and returns like [`check`].
 pub(super) async fn check_port(
     target: &CheckTarget,
     deadline: Instant,
@@ -28,9 +28,7 @@ pub(super) async fn check_port(
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
     let began = sys::now();
     let outcome = with_deadline(deadline, ProbePhase::Connect, async {
-        let connected = sys::connect_with_delayed_ack(&target.host, target.address)
-            .await
-            .map(drop);
+        let connected = sys::test_port(&target.host, target.address).await;
         connected.map_err(|error| ProbeError::from_connect(&error, target.address))
     })
     .await;

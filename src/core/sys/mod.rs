@@ -57,7 +57,7 @@ pub use mutex::lock;
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
     LISTENER_CLIENT, NodeSocketRules, connect_to_node, connect_with_delayed_ack, exclude_api_socket, mark_api_address,
-    set_node_socket_rules, tune_connection,
+    set_node_socket_rules, test_port, tune_connection,
 };
 pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;

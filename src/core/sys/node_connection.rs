@@ -143,6 +143,17 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
     socket.connect(address).await
 }
 
+/// Tests whether a port accepts connections, without the program behind it getting one. Has no time limit of its own.
+///
+/// A reset takes the place of the last packet of the handshake. Programs count connections that end before a login:
+/// MySQL and MariaDB refuse all clients of an address after 100 of them.
+pub async fn test_port(host: &Host, address: SocketAddr) -> io::Result<()> {
+    let stream = connect_with_delayed_ack(host, address).await?;
+    // If this fails, the port is still open, and the connection ends in the usual way.
+    let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
+    Ok(())
+}
+
 impl NodeSocketRules {
     /// Connects to the Unix socket of a node. Fails with `PermissionDenied` if the path is not permitted, or if the
     /// socket belongs to a container engine, to the API of a peer, or to this process.
