@@ -213,10 +213,11 @@ impl Images {
     fn make(docker: PathBuf, tar: &Path, ldd: &Path) -> Self {
         let own = std::process::id();
         remove_leftovers(&docker);
+        let [plain, with_health] = image_names(&own.to_string());
         let images = Self {
             docker,
-            plain: format!("evenkeel-test-node:{own}"),
-            with_health: format!("evenkeel-test-node:{own}-health"),
+            plain,
+            with_health,
         };
         let root = tempfile::tempdir().expect("can create a temporary folder");
         let loader = copy_files(root.path(), ldd);
@@ -251,6 +252,11 @@ impl Images {
         stdout_of(&run(&images.docker, ["rm", container.trim()]));
         images
     }
+}
+
+/// Returns the names of the two images of a test process: without a health check, and with one.
+fn image_names(owner: &str) -> [String; 2] {
+    ["", "-health"].map(|suffix| format!("evenkeel-test-node:{owner}{suffix}"))
 }
 
 /// Copies the files of an image to `root`, and returns the path of the dynamic loader.
@@ -321,20 +327,25 @@ fn remove_leftovers(docker: &Path) {
 /// Removes everything that this test process created. Another process may do the same, so errors are ignored.
 fn remove_created_by(docker: &Path, owner: &str) {
     let filter = format!("label={TEST_LABEL}={owner}");
-    let images: (&[&str], &[&str]) = (&["images"], &["rmi", "--force"]);
+    // The networks that the driver creates for pools name the image of their containers.
+    let [plain, with_health] = image_names(owner).map(|image| format!("label=evenkeel.image={image}"));
+    let networks: [&[&str]; 2] = [&["network", "ls"], &["network", "rm"]];
+    let images: [&[&str]; 2] = [&["images"], &["rmi", "--force"]];
     // Images are removed in two passes: an image cannot be removed while another one is based on it.
-    let kinds: [(&[&str], &[&str]); 4] = [
-        (&["ps", "--all"], &["rm", "--force", "--volumes"]),
-        (&["network", "ls"], &["network", "rm"]),
-        images,
-        images,
+    let kinds: [([&[&str]; 2], &str); 6] = [
+        ([&["ps", "--all"], &["rm", "--force", "--volumes"]], &filter),
+        (networks, &filter),
+        (networks, &plain),
+        (networks, &with_health),
+        (images, &filter),
+        (images, &filter),
     ];
-    for (list, remove) in kinds {
+    for ([list, remove], filter) in kinds {
         let output = run(
             docker,
             list.iter()
                 .copied()
-                .chain(["--quiet", "--no-trunc", "--filter", &filter]),
+                .chain(["--quiet", "--no-trunc", "--filter", filter]),
         );
         // One command would remove them at the same time, at which Docker 20.10 can deadlock.
         for id in String::from_utf8_lossy(&output.stdout).lines() {

@@ -422,6 +422,47 @@ async fn a_container_joins_all_networks_and_is_reached_on_the_first() {
         .expect("the stop succeeds");
 }
 
+#[tokio::test]
+#[ignore = "system: needs docker"]
+async fn by_default_no_foreign_container_gets_the_address_of_a_killed_node() {
+    let engine = Engine::here();
+    let driver = driver(DockerSettings {
+        publish: PublishMode::Nowhere,
+        ..settings(engine.image())
+    });
+    let start = async |id: &str, pool: &str| {
+        let mut start = effect(DriverAction::Start, id, 1);
+        start.node.pool = node(pool).parse().expect("a pool");
+        driver.act(&start).await.expect("the start succeeds")
+    };
+    let [killed, sibling, of_other_pool, stranger] = ["killed", "sibling", "other-pool", "stranger"].map(node);
+
+    // Both starts find that their pool has no network yet.
+    let (first, second) = tokio::join!(start(&killed, "vpn"), start(&sibling, "vpn"));
+    assert_eq!(name_of(&first), format!("{killed}.i1"));
+    assert_eq!(name_of(&second), format!("{sibling}.i1"));
+
+    engine.kill(&format!("{killed}.i1"));
+    let address = first.address.expect("the node has an address");
+    let stranger = engine.run_first(&stranger, engine.image(), &[]);
+    start(&of_other_pool, "shop").await;
+    let networks_of = |container: &str| {
+        let details = engine.inspect(container);
+        let networks = details["NetworkSettings"]["Networks"].as_object();
+        networks.expect("the container has networks").clone()
+    };
+    let own_networks = networks_of(&format!("{sibling}.i1"));
+    for container in [stranger, format!("{of_other_pool}.i1")] {
+        for (network, endpoint) in networks_of(&container) {
+            assert!(!own_networks.contains_key(&network), "{container} is in {network}");
+            assert_ne!(
+                format!("{}:8000", endpoint["IPAddress"].as_str().expect("an address")),
+                address
+            );
+        }
+    }
+}
+
 /// A proxy to the engine that fails after a number of requests, as if the peer crashed. The engine executes the last
 /// request, but its response is lost.
 struct FailingProxy {

@@ -15,7 +15,7 @@ use cluster_tests::docker::Engine;
 use cluster_tests::environment::{is_soak, variable};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::NodeProcess;
-use cluster_tests::peer::Peer;
+use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{StopOnDrop, pause, wait_for};
@@ -69,20 +69,12 @@ impl<'e> Deployment<'e> {
             .flat_map(|country| ["a", "b"].map(|letter| format!("{country}-{letter}")))
             .map(|id| (id.clone(), NodeProcess::start(&id)))
             .collect();
-
-        // As the manual says, the exits have their own network. In the default one, a container of another test can get
-        // the address of a killed exit before the engine reports its end.
-        let network = format!("evenkeel-exits-{}", std::process::id());
-        engine.make_network(&network);
-
         let mut catalog = format!(
             r#"[[driver]]
 name = "exits"
 type = "docker"
 image = {:?}
 port = 8000
-networks = [{network:?}]
-publish = "127.0.0.1"
 stop_timeout = "1s"
 command = ["--name", "{{node}}", "--listen", "0.0.0.0:8000"]
 [[pool]]
@@ -96,21 +88,10 @@ scaling = {{ driver = "exits", down_for = "5s", cooldown_out = "0s", cooldown_in
         for country in COUNTRIES {
             let id = node_id(country);
             let (name, label) = (format!("{id}-first"), format!("evenkeel.node={id}"));
-            let run = [
-                "run",
-                "--detach",
-                "--name",
-                &name,
-                "--label",
-                &label,
-                "--network",
-                &network,
-                "--publish",
-                "127.0.0.1::8000",
-            ];
+            let run = ["run", "--detach", "--name", &name, "--label", &label];
             let node = [engine.image(), "--name", &id, "--listen", "0.0.0.0:8000"];
             let container = engine.run(run.into_iter().chain(node)).trim().to_owned();
-            let ip = engine.inspect(&container)["NetworkSettings"]["Networks"][&network]["IPAddress"]
+            let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"]
                 .as_str()
                 .expect("the container has an address")
                 .to_owned();
@@ -196,6 +177,28 @@ scaling = {{ driver = "exits", down_for = "5s", cooldown_out = "0s", cooldown_in
             .next()
             .expect("at least one peer runs")
             .json("/api/v1/failover")
+    }
+
+    /// Moves each exit once, so that the driver replaces the container that the test has started with one of its own.
+    fn hand_over_to_driver(&mut self) {
+        let url = format!(
+            "http://{}",
+            self.running().next().expect("at least one peer runs").api()
+        );
+        for country in COUNTRIES {
+            *self.exits_stopped.entry(country).or_default() += 1;
+            let (node, spare) = (node_id(country), format!("{country}-b"));
+            wait_for("the exit to be moved", SERVED_AGAIN_MAX, || {
+                self.record_plans()?;
+                let is_move = |plan: &Value| plan["node"] == node && plan["outcome"] == "done";
+                if self.ended_plans.values().any(is_move) {
+                    return Some(());
+                }
+                // The leader refuses the move until it has heard of a driver, and once the node is on its spare.
+                evenkeel(&["failover", "move", &node, "--to", &spare, "--api", &url], &[]);
+                None
+            });
+        }
     }
 
     fn cause(&mut self, fault: Fault) {
@@ -326,6 +329,8 @@ fn clients_use_only_exits_in_their_country_despite_faults() {
         report::figure("FAULTS_SEED", seed);
         let addresses: Vec<SocketAddr> = (0..PEERS).map(|_| ports::free()).collect();
         let mut deployment = Deployment::start(&engine, &addresses, Rng::from_seed(seed));
+        deployment.recover(Fault::Restart);
+        deployment.hand_over_to_driver();
         deployment.recover(Fault::Restart);
 
         let (stopped, response_count, wrong_exits) =

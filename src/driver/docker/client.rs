@@ -290,6 +290,12 @@ impl DockerClient<'_> {
         self.with_timeout(PULL_TIME_MAX, fetching).await
     }
 
+    /// Creates a network.
+    pub(super) async fn create_network(&self, body: &Value) -> Result<(), DockerError> {
+        self.send_within(CHANGE_TIME_MAX, Method::POST, "/networks/create", Some(body))
+            .await
+    }
+
     /// Connects a container to a network, unless it is already connected.
     pub(super) async fn connect_network(&self, network: &str, container: &str) -> Result<(), DockerError> {
         let path = format!("/networks/{}/connect", percent_encode(network));

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
-use evenkeel_core::model::{NodeId, PlanId, StableSort};
+use evenkeel_core::model::{NodeId, PlanId, PoolName, StableSort};
 
 use super::super::effect::{Effect, EffectNode};
 use super::super::location::{ContainerAddresses, NetworkAddress};
@@ -36,6 +36,7 @@ const TERM_LABEL: &str = "evenkeel.term";
 const POOL_LABEL: &str = "evenkeel.pool";
 const REGION_LABEL: &str = "evenkeel.region";
 const SERVER_LABEL: &str = "evenkeel.server";
+const IMAGE_LABEL: &str = "evenkeel.image";
 
 /// Maximum number of addresses that are read of one container.
 const ADDRESSES_MAX: usize = 16;
@@ -349,6 +350,12 @@ pub(super) fn container_labels(
         labels.insert(SERVER_LABEL.to_owned(), server.id.to_string());
     }
     labels
+}
+
+/// Returns the labels that tell people what a network was created for.
+pub(super) fn network_labels(pool: &PoolName, image: &str, owner: &ContainerOwner) -> HashMap<&'static str, String> {
+    let purpose = [(POOL_LABEL, pool.to_string()), (IMAGE_LABEL, image.to_owned())];
+    purpose.into_iter().chain(owner_labels(owner)).collect()
 }
 
 /// The details of one container.

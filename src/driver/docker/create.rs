@@ -108,8 +108,23 @@ impl Docker {
         let create_error =
             |why: &dyn Display| EffectError::new(format!("cannot create container {preferred_name}: {why}"));
         let previous_id = previous.map(|previous| previous.id.as_str());
-        let body = build_create_request(&self.settings, &self.texts, effect, previous_id, &self.owner)
-            .map_err(|why| create_error(&why))?;
+        let network = self
+            .ensure_first_network(client, &effect.node.pool)
+            .await
+            .map_err(|error| {
+                create_error(&format!(
+                    "its pool needs a network, but {error}; remove unused networks, or set `networks` of the driver"
+                ))
+            })?;
+        let body = build_create_request(
+            &self.settings,
+            &self.texts,
+            effect,
+            previous_id,
+            network.as_deref(),
+            &self.owner,
+        )
+        .map_err(|why| create_error(&why))?;
 
         let mut created = client.create(&preferred_name, &body).await;
         if created.as_ref().is_err_and(DockerError::is_not_found) && self.is_image_missing(client).await {
@@ -194,12 +209,13 @@ impl Docker {
 }
 
 /// Returns the request that creates the container for an effect, with a label that has the id of the previous one.
-/// Returns an error if a template cannot be filled in.
+/// `network` is its first network. Returns an error if a template cannot be filled in.
 fn build_create_request(
     settings: &DockerSettings,
     texts: &ContainerTexts,
     effect: &Effect,
     previous_id: Option<&str>,
+    network: Option<&str>,
     owner: &ContainerOwner,
 ) -> Result<Value, String> {
     let command: Vec<String> = texts
@@ -220,21 +236,21 @@ fn build_create_request(
         "Env": environment,
         "Labels": labels,
         "ExposedPorts": { (port.as_str()): {} },
-        "HostConfig": host_config(settings, &port),
+        "HostConfig": host_config(settings, &port, network),
     });
     if !command.is_empty() {
         body["Cmd"] = json!(command);
     }
     // Old engines accept only one network here. The others are connected before the start.
-    if let Some(network) = settings.networks.first() {
-        body["NetworkingConfig"] = json!({ "EndpointsConfig": { (network.as_str()): {} } });
+    if let Some(network) = network {
+        body["NetworkingConfig"] = json!({ "EndpointsConfig": { network: {} } });
     }
     Ok(body)
 }
 
 /// Returns the host configuration. It has no restart policy, because the cluster decides if and where a node is started
 /// again.
-fn host_config(settings: &DockerSettings, port: &str) -> Value {
+fn host_config(settings: &DockerSettings, port: &str, network: Option<&str>) -> Value {
     let device = |path| json!({ "PathOnHost": path, "PathInContainer": path, "CgroupPermissions": "rwm" });
     let devices: Vec<Value> = settings.devices.iter().map(device).collect();
     let mut config = json!({ "Devices": devices, "CapAdd": settings.capabilities });
@@ -244,7 +260,7 @@ fn host_config(settings: &DockerSettings, port: &str) -> Value {
         // Memory and swap together. By default, the engine allows as much swap again.
         config["MemorySwap"] = json!(bytes);
     }
-    if let Some(network) = settings.networks.first() {
+    if let Some(network) = network {
         config["NetworkMode"] = json!(network);
     }
     if let PublishMode::At(ip) = settings.publish {
@@ -358,7 +374,7 @@ mod tests {
         let mut effect = effect(DriverAction::Switch, 42);
         effect.to = Some(server("vpn-3", "10.0.0.3:51820", &[]));
         let texts = ContainerTexts::from_settings(&settings).unwrap();
-        let body = build_create_request(&settings, &texts, &effect, None, &owner("ams-1", 7)).unwrap();
+        let body = build_create_request(&settings, &texts, &effect, None, Some("vpn"), &owner("ams-1", 7)).unwrap();
         let body = serde_json::to_value(&body).unwrap();
         let expected = serde_json::json!({
             "Image": "exit-node:1",

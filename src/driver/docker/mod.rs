@@ -13,6 +13,7 @@ mod container;
 mod container_watch;
 mod create;
 mod labeled;
+mod network;
 mod settings;
 mod template;
 #[cfg(test)]
@@ -74,6 +75,7 @@ pub struct Docker {
     prober: ServerProber,
     cpu_samples: Mutex<UsageSamples>,
     owner: ContainerOwner,
+    network_creation: tokio::sync::Mutex<()>,
 }
 
 /// The treatment of an unhealthy container. It is accepted if it was already running before an undo.
@@ -120,6 +122,7 @@ impl Docker {
             prober: ServerProber::new(names),
             cpu_samples: Mutex::default(),
             owner,
+            network_creation: tokio::sync::Mutex::default(),
         })
     }
 

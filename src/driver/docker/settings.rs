@@ -167,8 +167,8 @@ section! {
         publish: PublishMode = PUBLISH.default("container"),
         /// Labels of the containers, in addition to `evenkeel.*`, with placeholders as in `environment`.
         labels: BTreeMap<String, String> = LABELS.default_empty(),
-        /// Networks of the containers. The node has its address in the first one. Empty: the default network of the
-        /// engine.
+        /// Networks of the containers. The node has its address in the first one. Empty: a network that the driver
+        /// creates for each pool; with an address in `publish`, the default network of the engine.
         networks: Vec<String> = Program::WORDS.default_empty(),
         /// Devices of the machine that the containers can use, such as `/dev/net/tun`.
         devices: Vec<String> = Program::WORDS.default_empty(),

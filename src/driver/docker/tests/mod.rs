@@ -131,6 +131,7 @@ impl FakeEngine {
         let engine = format!("http://{}", self.address).parse().unwrap();
         DockerSettings {
             engine,
+            networks: vec!["bridge".to_owned()],
             stop_timeout: Duration::from_secs(1),
             ..DockerSettings::of_image("exit-node", 8000)
         }
