@@ -115,12 +115,12 @@ section! {
         /// A node that uses more than this percentage of the CPU available to it for `hot_for` is moved. See
         /// docs/manual/nodes.md for the nodes whose usage is known.
         cpu_percent: UsageLimit = Never(Positive(100.0))
-            .optional("90 for exits, otherwise `\"never\"`")
+            .optional("90 for exits, otherwise \"never\"")
             .map(|written| written.map_or(UsageLimit::ForExits(90.0), UsageLimit::Written)),
         /// A node that uses more than this much memory for `hot_for` is moved, in MB (1,000,000 bytes). See
         /// docs/manual/nodes.md for the nodes whose usage is known.
         memory_mb: UsageLimit = Never(Positive(1e8))
-            .optional("1000 for exits, otherwise `\"never\"`")
+            .optional("1000 for exits, otherwise \"never\"")
             .map(|written| written.map_or(UsageLimit::ForExits(1_000.0), UsageLimit::Written)),
         /// Time for which CPU or memory usage must be above its limit, or the health score critical, before a node is
         /// moved. The score counts only for exits, and for nodes with one of these limits.
