@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry};
 use evenkeel_control::history::HistoryFilter;
-use evenkeel_core::model::{EventKind, PeerId, PlanEvent, StableSort};
+use evenkeel_core::model::{EventKind, PeerId, PlanEvent};
 use evenkeel_core::sys;
 use maud::{Markup, html};
 
@@ -71,7 +71,7 @@ fn user_changes(events: &[Arc<EventList>]) -> Vec<UserChange> {
         }
     }
 
-    changes.stable_sort_by_key(|change| std::cmp::Reverse(change.at_ms));
+    changes.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
     changes
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
 use evenkeel_core::balance::hash::hash_address;
-use evenkeel_core::model::{NodeId, RegionName, RunState, StableSort, Strategy};
+use evenkeel_core::model::{NodeId, RegionName, RunState, Strategy};
 use evenkeel_core::sys::Rng;
 use evenkeel_core::view::{NodeView, recommend_node};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -324,7 +324,7 @@ impl Operation for ListCountryNodes {
             }
         }
 
-        nodes.stable_sort_by_key(|(id, _)| *id);
+        nodes.sort_by_key(|(id, _)| *id);
         Ok(nodes.into_iter().map(|(_, shown)| CompatObject(shown)).collect())
     }
 }

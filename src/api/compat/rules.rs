@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use evenkeel_cluster::catalog::{
     CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, list_resources,
 };
-use evenkeel_core::model::StableSort;
 use evenkeel_core::model::bounds::ID_BYTES_MAX;
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
@@ -343,7 +342,7 @@ impl Operation for ListRules {
             .into_iter()
             .map(|(id, _, route)| rule_from_route(id, route))
             .collect();
-        rules.stable_sort_by_key(|rule| rule["priority"].as_u64());
+        rules.sort_by_key(|rule| rule["priority"].as_u64());
         Ok(rules.into_iter().map(CompatObject).collect())
     }
 }

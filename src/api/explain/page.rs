@@ -3,7 +3,6 @@
 
 use axum::response::Response;
 use evenkeel_core::http_client::percent_encode;
-use evenkeel_core::model::StableSort;
 use maud::{Markup, html};
 
 use super::Explain;
@@ -133,7 +132,7 @@ fn result_section(explanation: &ExplainResponse) -> Markup {
     // The last line states the result, and becomes the heading.
     let answer = lines.pop().unwrap_or_default();
     let mut candidates: Vec<&CandidateResponse> = explanation.candidates.iter().collect();
-    candidates.stable_sort_by_key(|node| !node.picked);
+    candidates.sort_by_key(|node| !node.picked);
 
     html! {
         section #result aria-labelledby="answer" {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_cluster::catalog::ManagedState;
-use evenkeel_core::model::{Catalog, Node, Pool, Server, StableSort};
+use evenkeel_core::model::{Catalog, Node, Pool, Server};
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::View;
 use maud::{Markup, html};
@@ -124,7 +124,7 @@ fn list_servers<'a>(catalog: &'a Catalog, managed: &ManagedState, now_ms: u64) -
         };
         rows.push(ServerRow { server, state, nodes });
     }
-    rows.stable_sort_by_key(|row| row.state);
+    rows.sort_by_key(|row| row.state);
     rows
 }
 

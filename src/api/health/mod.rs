@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use axum::http::StatusCode;
 use evenkeel_cluster::supervise::ChildStatus;
 use evenkeel_control::problems::HealthStatus;
-use evenkeel_core::model::{ListenerName, PeerId, PoolName, RegionName, Revision, StableSort};
+use evenkeel_core::model::{ListenerName, PeerId, PoolName, RegionName, Revision};
 use evenkeel_core::sys;
 use evenkeel_proxy::{FailureCounts, ListenerCounts};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -107,7 +107,7 @@ impl Operation for GetDetailedHealth {
             .pools()
             .map(|pool| PoolResponse::from_view(pool, &call.handles))
             .collect();
-        pools.stable_sort_by(|a, b| a.name.cmp(&b.name));
+        pools.sort_by(|a, b| a.name.cmp(&b.name));
 
         let bound = call.handles.listeners.now();
         let listeners = bound.iter().map(|listener| ListenerResponse {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use clap::Args;
 use evenkeel_cluster::catalog::WriteReceipt;
-use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, StableSort, Verdict};
+use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, Verdict};
 use evenkeel_core::settings::parse_duration;
 use evenkeel_core::sys;
 use serde::Serialize;
@@ -251,7 +251,7 @@ impl DeployArgs {
         // Begin where a broken version does no harm: with the nodes at which an earlier deployment has failed, then
         // the unusable nodes. (`false` sorts first.)
         let failed = self.find_failed_nodes(&nodes, deployment).await?;
-        nodes.stable_sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
+        nodes.sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
 
         let has_checks = pool.checks.iter().chain([&pool.check]).any(|check| check != "none");
         self.choose_tests(&pool, deployment).await?;

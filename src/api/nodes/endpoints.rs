@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName, StableSort};
+use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -137,7 +137,7 @@ fn ranked_candidates<'v>(
         }
     }
 
-    candidates.stable_sort_by(|a, b| {
+    candidates.sort_by(|a, b| {
         a.region_rank
             .cmp(&b.region_rank)
             .then_with(|| b.node.health_score().total_cmp(&a.node.health_score()))

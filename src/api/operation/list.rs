@@ -1,7 +1,7 @@
 //! Lists: the requested page, and the format of the response.
 
 use evenkeel_cluster::catalog::JsonObject;
-use evenkeel_core::model::{PeerId, StableSort};
+use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -67,7 +67,7 @@ impl PageRequest {
         let mut rest: Vec<_> = keyed
             .filter(|(key, _)| self.after.as_ref().is_none_or(|after| key > after))
             .collect();
-        rest.stable_sort_by(|(a, _), (b, _)| a.cmp(b));
+        rest.sort_by(|(a, _), (b, _)| a.cmp(b));
 
         let limit = self.limit();
         let next = (rest.len() > limit).then(|| rest[limit - 1].0.clone());

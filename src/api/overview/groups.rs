@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::http_client::percent_encode;
-use evenkeel_core::model::StableSort;
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::{PoolView, View};
 use maud::{Markup, html};
@@ -31,7 +30,7 @@ pub(crate) struct NodeGroup {
 /// Returns all pools. Those with missing nodes come first.
 pub(crate) fn pool_rows(view: &View, traffic: &NodeTrafficList) -> Vec<NodeGroup> {
     let mut rows: Vec<NodeGroup> = view.pools().map(|pool| pool_row(pool, traffic)).collect();
-    rows.stable_sort_by(|a, b| (a.usable == a.total, &a.name).cmp(&(b.usable == b.total, &b.name)));
+    rows.sort_by(|a, b| (a.usable == a.total, &a.name).cmp(&(b.usable == b.total, &b.name)));
     rows
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use evenkeel_core::model::{PeerState, RegionName, StableSort};
+use evenkeel_core::model::{PeerState, RegionName};
 use maud::{Markup, html};
 
 use super::groups::{NodeGroup, usable_nodes};
@@ -136,7 +136,7 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
         peer.state == PeerState::Alive && !list.is_leader(peer) && held_addresses(peer, traffic).is_empty()
     };
     // Comparing the lengths of names puts `lb-9` before `lb-10`.
-    peers.stable_sort_by_key(|peer| (comes_last(peer), peer.page_key().len(), &peer.id));
+    peers.sort_by_key(|peer| (comes_last(peer), peer.page_key().len(), &peer.id));
 
     html! {
         ul.peers {
@@ -174,7 +174,7 @@ fn held_addresses(peer: &PeerResponse, traffic: Option<&LiveTraffic>) -> Vec<IpA
 /// Says where the peers of a card send their requests.
 fn flow_lines(flows: &[Flow], card: usize, names: &[&str]) -> Markup {
     let mut own = Vec::from_iter(flows.iter().filter(|flow| flow.from == card));
-    own.stable_sort_by_key(|flow| flow.to != card);
+    own.sort_by_key(|flow| flow.to != card);
     html! {
         p.quiet {
             @for (number, flow) in own.iter().enumerate() {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use evenkeel_core::model::StableSort;
 use evenkeel_core::telemetry::metrics;
 use evenkeel_core::view::PoolView;
 
@@ -16,7 +15,7 @@ use crate::peer::Handles;
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let view = handles.view.load();
     let mut pools: Vec<_> = view.pools().map(Arc::as_ref).collect();
-    pools.stable_sort_by(|a: &&PoolView, b| a.settings().name.cmp(&b.settings().name));
+    pools.sort_by(|a: &&PoolView, b| a.settings().name.cmp(&b.settings().name));
 
     let by_verdict = pools.iter().flat_map(|pool| {
         let tally = VerdictCounts::from_nodes(&pool.nodes).by_verdict();

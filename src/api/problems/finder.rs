@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
 use evenkeel_control::problems::{self, ClusterProblems, Now, PeerSetups, Problem, ProblemCode, Severity, StartTimes};
-use evenkeel_core::model::{AlertCondition, AlertSubject, NodeId, StableSort};
+use evenkeel_core::model::{AlertCondition, AlertSubject, NodeId};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::time::sleep;
@@ -79,7 +79,7 @@ impl Problems {
         let mut shown = ClusterProblems::new(own.clone(), &handles.state()).merged();
         merge_alerts(&mut shown, &alerts, &handles.view.load(), now.ms_at(handles.started));
         times.update(&mut shown, now.ms);
-        shown.stable_sort_by_key(|problem| problem.severity);
+        shown.sort_by_key(|problem| problem.severity);
         FoundProblems { own, shown, alerts }
     }
 

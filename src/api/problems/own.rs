@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_cluster::supervise::{ChildState, ChildStatus};
 use evenkeel_control::problems::{self, HealthStatus, Now, Problem, ProblemCode};
-use evenkeel_core::model::{Actions, ListenerRole, StableSort};
+use evenkeel_core::model::{Actions, ListenerRole};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 
@@ -84,7 +84,7 @@ pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedStat
         .pools()
         .filter(|pool| !may_be_serving(view, pool, has_listeners))
         .collect();
-    empty.stable_sort_by_key(|pool| &pool.settings().name);
+    empty.sort_by_key(|pool| &pool.settings().name);
     let serves_any = !empty.is_empty()
         && view
             .pools()

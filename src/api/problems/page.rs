@@ -2,7 +2,6 @@
 
 use evenkeel_control::problems::{Problem, ProblemCode, Severity};
 use evenkeel_core::http_client::percent_encode;
-use evenkeel_core::model::StableSort;
 use evenkeel_core::report::format_count;
 use maud::{Markup, html};
 
@@ -39,7 +38,7 @@ pub(crate) fn problem_cards(problems: &[Problem]) -> Vec<ProblemCard<'_>> {
 /// Shows the most severe cards, and folds the rest.
 pub(crate) fn problem_list(cards: &[ProblemCard<'_>], now_ms: u64) -> Markup {
     let mut cards: Vec<&ProblemCard<'_>> = cards.iter().collect();
-    cards.stable_sort_by_key(|card| card.problem.severity);
+    cards.sort_by_key(|card| card.problem.severity);
     let (shown, folded) = cards.split_at(cards.len().min(CARDS_SHOWN));
     let folded_critical = folded.partition_point(|card| card.problem.severity == Severity::Critical);
 

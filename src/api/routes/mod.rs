@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind, list_resources};
-use evenkeel_core::model::{Route, StableSort};
+use evenkeel_core::model::Route;
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let written = list_resources(&desired, ResourceKind::Route).into_iter();
     let written: BTreeMap<&str, &JsonObject> = written.map(|(name, _, route)| (name, route)).collect();
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();
-    routes.stable_sort_by_key(|route| route.priority);
+    routes.sort_by_key(|route| route.priority);
 
     let content = html! {
         h1 #routes { "Routes" }

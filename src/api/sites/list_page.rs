@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use evenkeel_core::model::StableSort;
 use evenkeel_core::report::format_count;
 use evenkeel_core::sys;
 use evenkeel_core::view::{NodeView, View};
@@ -137,7 +136,7 @@ pub(crate) async fn load_sites(dashboard: &Dashboard, filter: SiteFilter) -> Vec
     let select = move || {
         let mut sites = all_sites(&problems);
         filter.retain_matches(&mut sites, &problems.handles().view.load());
-        sites.stable_sort_by_key(SiteState::from_site);
+        sites.sort_by_key(SiteState::from_site);
         sites
     };
     sys::spawn_blocking(select).await.unwrap_or_default()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::model::{
-    Actions, Conditions, FinalAction, ForwardTarget, LimitKeySource, LimitPolicy, PathPattern, Route, StableSort,
+    Actions, Conditions, FinalAction, ForwardTarget, LimitKeySource, LimitPolicy, PathPattern, Route,
 };
 use evenkeel_core::view::View;
 use maud::{Markup, html};
@@ -30,7 +30,7 @@ pub(super) fn state_sections(handles: &Handles, site: &SiteResponse, traffic: &N
     if routes.iter().any(|route| !route.when.hosts.is_empty()) {
         routes.retain(|route| !route.when.hosts.is_empty());
     }
-    routes.stable_sort_by_key(|route| describe_paths(&route.when));
+    routes.sort_by_key(|route| describe_paths(&route.when));
 
     let mut destinations = Vec::new();
     let mut limits = Vec::new();
@@ -73,7 +73,7 @@ fn node_table(site: &SiteResponse, view: &View, traffic: &NodeTrafficList) -> Ma
     if nodes.is_empty() {
         return html! { p { "The site has no nodes now." } };
     }
-    nodes.stable_sort_by_key(|(status, _)| *status);
+    nodes.sort_by_key(|(status, _)| *status);
 
     let columns = [
         ("Node", None),

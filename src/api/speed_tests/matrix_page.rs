@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use evenkeel_control::speed_test::{RegionLink, compute_region_links, select_latest_results};
-use evenkeel_core::model::{RegionName, SpeedTestResult, StableSort};
+use evenkeel_core::model::{RegionName, SpeedTestResult};
 use evenkeel_core::report::format_count;
 use maud::{Markup, html};
 
@@ -151,7 +151,7 @@ fn node_section(page: &PageContext, latest: &[SpeedTestResult]) -> Markup {
         None => test.download_mbps.unwrap_or(f64::INFINITY),
     };
     let mut tests: Vec<_> = latest.iter().filter_map(|test| Some((test.of.node()?, test))).collect();
-    tests.stable_sort_by(|(_, first), (_, second)| download(first).total_cmp(&download(second)));
+    tests.sort_by(|(_, first), (_, second)| download(first).total_cmp(&download(second)));
     let page_number = NodeFilter::from_query(&page.query).page;
     let shown = tests.iter().skip(page_number.saturating_mul(PAGE_SIZE)).take(PAGE_SIZE);
 

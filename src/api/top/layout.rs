@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use evenkeel_core::model::{ClusterName, NodeId, StableSort};
+use evenkeel_core::model::{ClusterName, NodeId};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
@@ -340,12 +340,12 @@ impl Screen {
         match self.sort {
             // The API returns the nodes sorted by name.
             SortOrder::Name => {}
-            SortOrder::Connections => nodes.stable_sort_by_key(|node| Reverse(node.connections)),
+            SortOrder::Connections => nodes.sort_by_key(|node| Reverse(node.connections)),
             SortOrder::Requests => {
-                nodes.stable_sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+                nodes.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
             }
             // The lowest scores come first.
-            SortOrder::Score => nodes.stable_sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
+            SortOrder::Score => nodes.sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
         }
         nodes
     }

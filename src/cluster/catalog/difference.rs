@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use evenkeel_core::model::{Route, SharedKind, StableSort};
+use evenkeel_core::model::{Route, SharedKind};
 use evenkeel_core::settings::NOT_SHOWN;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -271,7 +271,7 @@ fn compare_route_order(before: &JsonObject, after: &JsonObject) -> Option<KeyDif
 /// Returns the names of all routes in the order in which requests are compared with them.
 fn route_names_in_order(document: &JsonObject) -> Vec<&str> {
     let mut routes = list_resources(document, ResourceKind::Route);
-    routes.stable_sort_by_key(|(_, _, route)| {
+    routes.sort_by_key(|(_, _, route)| {
         route
             .get("priority")
             .and_then(Value::as_u64)
@@ -519,7 +519,7 @@ impl CatalogDiff {
     /// has the name of the site and the text that `place` returns for that name.
     pub fn write_with_places(&self, f: &mut impl fmt::Write, place: impl Fn(&str) -> String) -> fmt::Result {
         let mut changes: Vec<&ResourceDiff> = self.changes.iter().collect();
-        changes.stable_sort_by_key(|change| &change.site);
+        changes.sort_by_key(|change| &change.site);
         for site_changes in changes.chunk_by(|one, next| one.site == next.site) {
             let site = site_changes[0].site.as_deref();
             if let Some(site) = site {

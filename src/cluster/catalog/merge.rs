@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use evenkeel_core::model::StableSort;
 use serde_json::Value;
 
 use super::items::{CatalogItems, ItemPlace, differing_paths, keys_of_both, path_to};
@@ -266,6 +265,6 @@ fn merge_order<'i>(leading: &'i CatalogItems, other: &'i CatalogItems) -> Vec<&'
 
     placed.reverse();
     placed.extend(leading.0.keys().map(String::as_str).enumerate());
-    placed.stable_sort_by_key(|(position, _)| *position);
+    placed.sort_by_key(|(position, _)| *position);
     placed.into_iter().map(|(_, label)| label).collect()
 }

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use chitchat::{ChitchatId, NodeState};
 use evenkeel_core::model::bounds::PEERS_MAX;
-use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId, StableSort};
+use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
 use evenkeel_core::view::Event;
 
 use super::description::PeerDescription;
@@ -219,7 +219,7 @@ impl GossipReader {
     /// Removes the peers over the limit. Prefers living peers, and then known peers, so that invented names cannot
     /// displace known peers.
     fn limit_peers(&self, peers: &mut Vec<(PeerId, &ChitchatId)>, live: &BTreeSet<ChitchatId>) {
-        peers.stable_sort_by_key(|(peer, id)| {
+        peers.sort_by_key(|(peer, id)| {
             let is_dead = !live.contains(id);
             let is_new = !self.peers.contains_key(peer);
             // `false` sorts first.

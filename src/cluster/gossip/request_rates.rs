@@ -2,7 +2,7 @@
 //! regions, by the first choice of the requests. `*` is the rate of requests that need to go to another region.
 
 use evenkeel_core::model::bounds::{DEMANDS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, ID_BYTES_MAX};
-use evenkeel_core::model::{RegionName, RequestRates, StableSort};
+use evenkeel_core::model::{RegionName, RequestRates};
 
 /// Maximum length of a rate as text: rates are rounded to three significant digits, up to a billion.
 const RATE_BYTES_MAX: usize = 12;
@@ -16,10 +16,9 @@ const _: () = assert!((DEMANDS_PER_PEER_MAX + 1) * (ID_BYTES_MAX + RATE_BYTES_MA
 /// Returns the text; `None` if the peer receives no requests.
 pub(super) fn encode(demand: RequestRates) -> Option<String> {
     let RequestRates { mut by_region, guests } = demand;
-    by_region
-        .stable_sort_by(|(name, rate), (other, other_rate)| other_rate.total_cmp(rate).then_with(|| name.cmp(other)));
+    by_region.sort_by(|(name, rate), (other, other_rate)| other_rate.total_cmp(rate).then_with(|| name.cmp(other)));
     by_region.truncate(DEMANDS_PER_PEER_MAX);
-    by_region.stable_sort_by(|(name, _), (other, _)| name.cmp(other));
+    by_region.sort_by(|(name, _), (other, _)| name.cmp(other));
 
     let entry = |name: &str, rate: f64| format!("{name}={}", rate.min(RATE_MAX));
     let mut entries: Vec<String> = by_region

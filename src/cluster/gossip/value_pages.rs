@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use evenkeel_core::model::NodeKey;
 use evenkeel_core::model::bounds::GOSSIP_VALUE_BYTES_MAX;
-use evenkeel_core::model::{NodeKey, StableSort};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -97,7 +97,7 @@ impl<V: PageValue> SentPages<V> {
         for (_, repeated) in &mut pages {
             repeated.retain(|node| !nodes.contains(node));
         }
-        pages.stable_sort_by_key(|(_, repeated)| repeated.len());
+        pages.sort_by_key(|(_, repeated)| repeated.len());
 
         // The page with the fewest nodes to repeat is replaced.
         let mut shortest_first = pages.into_iter();

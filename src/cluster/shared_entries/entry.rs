@@ -7,7 +7,7 @@ use std::cmp::{Reverse, max_by_key};
 use std::fmt;
 use std::sync::Arc;
 
-use evenkeel_core::model::{PeerId, StableSort, ValueHash};
+use evenkeel_core::model::{PeerId, ValueHash};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -231,7 +231,7 @@ impl SharedEntry {
             .chain(other.changes())
             .filter_map(|change| Some((change.origin.as_ref()?, change)))
             .collect();
-        all.stable_sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
+        all.sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
         all.dedup_by_key(|(origin, _)| origin.id());
         all
     }
@@ -299,7 +299,7 @@ fn seen_versions(replaced_entry: Option<&SharedEntry>, own_writer: u64, own_vers
     // With too many writers, forget those with the lowest versions. This writer and the writers of the replaced changes
     // must stay, or the new change would not be recognized as replacing those changes.
     let must_stay = |writer: u64| writer == own_writer || replaced_origins.iter().any(|origin| origin.writer == writer);
-    seen.stable_sort_by_key(|&(writer, version)| Reverse((must_stay(writer), version)));
+    seen.sort_by_key(|&(writer, version)| Reverse((must_stay(writer), version)));
     seen.truncate(WRITERS_MAX);
     seen
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use evenkeel_core::model::{HostPattern, Route, SiteName, StableSort};
+use evenkeel_core::model::{HostPattern, Route, SiteName};
 use evenkeel_core::settings::{DocumentValue, ValueContent};
 
 use super::checks::complete_checks;
@@ -481,7 +481,7 @@ fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s SiteHosts) -> Vec<Scope<'
     });
 
     let mut scopes: Vec<Scope<'s>> = paths.chain([whole]).collect();
-    scopes.stable_sort_by_key(|scope| (Reverse(scope.path.text.len()), &scope.path.text, scope.path.extent));
+    scopes.sort_by_key(|scope| (Reverse(scope.path.text.len()), &scope.path.text, scope.path.extent));
     scopes
 }
 

@@ -17,8 +17,8 @@ mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_core::model::SiteName;
 use evenkeel_core::model::bounds::{FOLDERS_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
-use evenkeel_core::model::{SiteName, StableSort};
 use evenkeel_core::settings::SectionReader;
 use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
 
@@ -93,7 +93,7 @@ fn read_sorted(
 
     let mut sites = sites.map(|sites| sites.list).unwrap_or_default();
     // Another order in the file is no change of the catalog.
-    sites.stable_sort_by(|one, other| one.hosts.cmp(&other.hosts));
+    sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
     sites
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_core::http_client::{self, BoxError};
-use evenkeel_core::model::{AcmeAuthority, ChallengeKind, SiteName, StableSort};
+use evenkeel_core::model::{AcmeAuthority, ChallengeKind, SiteName};
 use evenkeel_core::sys::{NameResolver, Rng};
 use evenkeel_core::tls::{CHALLENGE_PATH, Challenge};
 use http_body_util::Full;
@@ -128,7 +128,7 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
         .into_iter()
         .map(|address| check_address(address, challenge.clone(), token.to_owned()));
     let mut findings = checks.collect::<JoinSet<_>>().join_all().await;
-    findings.stable_sort_by(|a, b| a.message.cmp(&b.message));
+    findings.sort_by(|a, b| a.message.cmp(&b.message));
     findings
 }
 

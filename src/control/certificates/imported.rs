@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, EntryTable, SharedEntries};
-use evenkeel_core::model::{SiteName, StableSort};
+use evenkeel_core::model::SiteName;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{Certificate, CertificateError, CertificateUse, ValidityPeriod, read_certificates};
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ impl Imports {
         let mut certificates: Vec<ImportedCertificate> = descriptions
             .filter_map(|line| serde_json::from_str(line).ok())
             .collect();
-        certificates.stable_sort_by_key(|certificate| Reverse(certificate.imported_ms));
+        certificates.sort_by_key(|certificate| Reverse(certificate.imported_ms));
 
         let mut by_name = BTreeMap::new();
         for (position, certificate) in certificates.iter().enumerate() {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use evenkeel_cluster::part::follow;
 use evenkeel_cluster::shared_entries::{EntryTable, SharedEntries, SharedEntry};
 use evenkeel_cluster::supervise::next_change;
-use evenkeel_core::model::{Catalog, SiteName, StableSort};
+use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::sys::{self, spawn_blocking};
 use evenkeel_core::tls::{Certificate, Challenge, ChallengeAnswers};
 
@@ -73,7 +73,7 @@ pub(super) async fn keep_installing(
 fn answers(table: &EntryTable, catalog: &Catalog) -> ChallengeAnswers {
     // A host has one answer in TLS, and an earlier one may be left from a peer that has stopped.
     let mut entries: Vec<(&str, &SharedEntry)> = table.with_prefix(CHALLENGES_PREFIX).collect();
-    entries.stable_sort_by_key(|(_, secret)| Reverse(secret.version));
+    entries.sort_by_key(|(_, secret)| Reverse(secret.version));
     let lists = entries
         .into_iter()
         .filter_map(|(name, _)| store::read::<Vec<Challenge>>(table, name));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::shared_entries::EntryTable;
-use evenkeel_core::model::{AcmeAuthority, Catalog, StableSort, WantedCertificate};
+use evenkeel_core::model::{AcmeAuthority, Catalog, WantedCertificate};
 use evenkeel_core::sys;
 
 use super::handle::CertificateHandle;
@@ -168,7 +168,7 @@ impl Orders {
             }
         }
 
-        due.stable_sort_by_key(|(at_ms, _)| *at_ms);
+        due.sort_by_key(|(at_ms, _)| *at_ms);
 
         for (_, wanted) in due {
             if let Some(slot) = self.slots.acquire(wanted, acme) {

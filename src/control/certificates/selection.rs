@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_cluster::shared_entries::SharedEntry;
-use evenkeel_core::model::{Catalog, SiteName, StableSort};
+use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::tls::{Certificate, CertificateName};
 
 use super::imported::Imports;
@@ -63,9 +63,8 @@ fn select_substitutes(parsed: &ParsedCertificates, names: &[SiteName]) -> Vec<(S
         .iter()
         .filter(|(entry, _)| !entry.starts_with(IMPORT_PREFIX))
         .collect();
-    candidates.stable_sort_by_key(|(_, (secret, certificate))| {
-        Reverse((certificate.validity().end_ms(), secret.changed_ms()))
-    });
+    candidates
+        .sort_by_key(|(_, (secret, certificate))| Reverse((certificate.validity().end_ms(), secret.changed_ms())));
 
     let mut unserved: BTreeSet<&str> = names.iter().map(SiteName::as_str).collect();
     let mut selected = Vec::new();

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::shared_entries::{EntryChange, EntryTable, SharedEntries};
-use evenkeel_core::model::StableSort;
 use evenkeel_core::model::bounds::ORDERED_CERTIFICATES_MAX;
 use evenkeel_core::sys;
 
@@ -42,7 +41,7 @@ impl UnusedCertificates {
         for (entry, since) in &self.0 {
             unused.push((*since, useful_until_ms(table, entry), entry));
         }
-        unused.stable_sort_by_key(|(since, until_ms, _)| Reverse((*since, *until_ms)));
+        unused.sort_by_key(|(since, until_ms, _)| Reverse((*since, *until_ms)));
 
         let mut changes = Vec::new();
         for (position, (since, until_ms, entry)) in unused.into_iter().enumerate() {

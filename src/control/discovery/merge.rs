@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use evenkeel_cluster::catalog::Discovered;
 use evenkeel_core::model::{
-    AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, StableSort, Weight,
+    AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight,
 };
 use evenkeel_core::model::{Check, PanicMode, Pool};
 use serde_json::json;
@@ -155,7 +155,7 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
         .flat_map(|lease| lease.listing.instances.iter().map(move |instance| (lease, instance)))
         .collect();
 
-    all.stable_sort_by_key(|(lease, instance)| {
+    all.sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
         let created_s = place
             .and_then(|place| place.site.as_ref())

@@ -11,8 +11,7 @@ use evenkeel_cluster::catalog::{CatalogChange, CatalogWriteError, ContainerAddre
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{
-    CheckTarget, DriverName, Host, Member, Members, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, Server,
-    StableSort, Term,
+    CheckTarget, DriverName, Host, Member, Members, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, Server, Term,
 };
 use evenkeel_core::probe;
 use evenkeel_core::sys::NameResolver;
@@ -406,7 +405,7 @@ impl FailoverHandle {
 
         // Guarded peers may refuse to connect to the address, so they come last. Otherwise this peer comes first.
         let mut peers: Vec<_> = members.iter().filter(|peer| peer.region == *region).collect();
-        peers.stable_sort_by_key(|peer| (members.is_guarded(&peer.id), peer.id != context.own.id));
+        peers.sort_by_key(|peer| (members.is_guarded(&peer.id), peer.id != context.own.id));
         peers.truncate(PEERS_ASKED_MAX);
         if !is_private {
             peers.push(select_fallback_peer(members));

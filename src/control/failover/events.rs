@@ -2,9 +2,7 @@
 //! events, whoever the leader was.
 
 use evenkeel_cluster::catalog::{ManagedShift, ManagedState, Plan};
-use evenkeel_core::model::{
-    DrillEvent, Event, EventKind, PeerId, PlanEvent, PlanId, PlanStep, RegionName, ShiftEvent, StableSort,
-};
+use evenkeel_core::model::{DrillEvent, Event, EventKind, PeerId, PlanEvent, PlanId, PlanStep, RegionName, ShiftEvent};
 
 /// Returns the events that led from one state of the catalog to the next, ordered by time.
 pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId, now_ms: u64) -> Vec<Event> {
@@ -22,7 +20,7 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
     record_shifts(before, after, now_ms, &mut record);
     record_drills(before, after, &mut record);
 
-    events.stable_sort_by_key(|event| event.at_ms);
+    events.sort_by_key(|event| event.at_ms);
     events
 }
 

@@ -7,7 +7,6 @@ use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures, ServerUsers};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
     FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerCandidate, ServerId,
-    StableSort,
 };
 
 use super::facts::Facts;
@@ -90,7 +89,7 @@ pub(super) fn rank_servers(
     }
     excluded.truncate(CANDIDATES_TOLD_MAX);
 
-    usable.stable_sort_by_key(|(rank, _)| *rank);
+    usable.sort_by_key(|(rank, _)| *rank);
     let best = usable.into_iter().map(|(_, server)| server.clone()).collect();
     ServerRanking { best, excluded }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult, StableSort};
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
 
 use super::merge_samples::{MergeDimension, SampleMerger};
 use super::query::{HistoryKind, HistoryPage, HistoryQuery, RegionSample, Resolution, TimelineItem, TimelinePosition};
@@ -211,7 +211,7 @@ fn collect_complete_items<T: TimelineItem>(pages: Vec<HistoryPage<T>>) -> (Vec<T
         .map(|item| (item.position(), item))
         .collect();
     all.retain(|(place, _)| end.as_ref().is_none_or(|end| place <= end));
-    all.stable_sort_by(|(a, _), (b, _)| a.cmp(b));
+    all.sort_by(|(a, _), (b, _)| a.cmp(b));
     (all.into_iter().map(|(_, item)| item).collect(), end)
 }
 

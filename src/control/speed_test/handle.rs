@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::catalog::CatalogHandle;
-use evenkeel_core::model::{NodeId, PeerId, SpeedTestResult, StableSort, Term};
+use evenkeel_core::model::{NodeId, PeerId, SpeedTestResult, Term};
 use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -68,7 +68,7 @@ impl SpeedHandle {
             .flatten();
         let by_id: BTreeMap<_, _> = results.map(|result| (result.id.clone(), result)).collect();
         let mut found: Vec<SpeedTestResult> = by_id.into_values().collect();
-        found.stable_sort_by_key(|result| result.at_ms);
+        found.sort_by_key(|result| result.at_ms);
         (found, context.with_lost_peers(missing))
     }
 

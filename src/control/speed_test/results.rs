@@ -9,7 +9,6 @@ use evenkeel_cluster::state::State;
 use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
 use evenkeel_core::model::{
     EndpointResult, LatencyResult, NodeId, NodeSpeed, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject,
-    StableSort,
 };
 use evenkeel_core::sys;
 use evenkeel_core::view::{Event, View};
@@ -89,7 +88,7 @@ impl Results {
             }
         };
 
-        selected.stable_sort_by_key(|result| std::cmp::Reverse(result.at_ms));
+        selected.sort_by_key(|result| std::cmp::Reverse(result.at_ms));
         let mut bytes = 0;
         let mut fitting = Vec::new();
         for result in selected {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::bounds::NAMES_PER_CERTIFICATE_MAX;
 use super::route::{HostPattern, site_key};
-use crate::model::{CommandName, StableSort, TlsName};
+use crate::model::{CommandName, TlsName};
 use crate::settings::{Choice, ListOf, SectionReader, SettingType, Text, ValueError, check_printable, quote, section};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -142,7 +142,7 @@ impl WantedCertificate {
             .filter(|name| self.uses_dns(name) && acme.dns_command.is_none())
             .collect();
         // A wildcard and its base share one record.
-        names.stable_sort_by_key(|name| (name.host(), !name.is_wildcard()));
+        names.sort_by_key(|name| (name.host(), !name.is_wildcard()));
         names.dedup_by_key(|name| name.host());
         names.into_iter().map(SiteName::delegation).collect()
     }

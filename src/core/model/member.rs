@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::bounds::PEERS_MAX;
 use super::id::{PeerId, RegionName};
 use super::{Node, NodeScope};
-use crate::model::StableSort;
 
 /// A living peer of the cluster, with its region.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -41,7 +40,7 @@ impl Members {
     /// out, so that all peers leave out the same ones. This peer is never left out.
     pub fn new(own: Member, other_members: impl IntoIterator<Item = Member>) -> Self {
         let mut sorted: Vec<Member> = other_members.into_iter().filter(|member| member.id != own.id).collect();
-        sorted.stable_sort_by(|a, b| a.id.cmp(&b.id));
+        sorted.sort_by(|a, b| a.id.cmp(&b.id));
         sorted.dedup_by(|later, first| later.id == first.id);
         let left_out = sorted.len().saturating_sub(PEERS_MAX - 1);
         sorted.truncate(PEERS_MAX - 1);

@@ -56,7 +56,6 @@ mod shift;
 mod slot;
 mod speed_test;
 mod speed_testing;
-mod stable_sort;
 mod sticky;
 mod strategy;
 mod term;
@@ -132,8 +131,6 @@ pub use speed_test::{
     EndpointResult, LatencyResult, NodeSpeed, SpeedTestPath, SpeedTestResult, SpeedTestSize, SpeedTestSubject,
 };
 pub use speed_testing::{SpeedTarget, SpeedTargetError, SpeedTestPeers, SpeedTestSettings};
-#[doc(hidden)]
-pub use stable_sort::StableSort;
 pub use sticky::{SameSite, Sticky, StickyCookie, StickySettings};
 pub use strategy::{HashKey, Strategy, StrategyError};
 pub use term::{Revision, Term};

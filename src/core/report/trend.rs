@@ -3,8 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::model::StableSort;
-
 /// Maximum number of measurements from which a trend is calculated; more are averaged in groups first. Limits the work,
 /// which grows with the number of pairs.
 const POINTS_MAX: usize = 200;
@@ -83,7 +81,7 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
         .copied()
         .filter(|(time, value)| time.is_finite() && value.is_finite())
         .collect();
-    points.stable_sort_by(|a, b| a.0.total_cmp(&b.0));
+    points.sort_by(|a, b| a.0.total_cmp(&b.0));
 
     // The work grows with the number of pairs, so a long series is reduced to the means of adjacent points.
     let group_size = points.len().div_ceil(POINTS_MAX).max(1);

@@ -15,7 +15,7 @@ use crate::model::bounds::{
 };
 use crate::model::{
     Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, RequestRates,
-    Revision, StableSort,
+    Revision,
 };
 
 /// Events since the last view: the latest of each kind for each node, peer and page. Reports refer to nodes of the view
@@ -200,7 +200,7 @@ impl ViewChanges {
         let total = entries.len();
         let of_known = |(key, value): (NodeKey, T)| view.index.keys.get(&key).map(|place| (*place, value));
         let mut placed: Vec<(NodePosition, T)> = entries.into_iter().take(max).filter_map(of_known).collect();
-        placed.stable_sort_by_key(|(place, _)| *place);
+        placed.sort_by_key(|(place, _)| *place);
         placed.dedup_by_key(|(place, _)| *place);
         self.dropped += (total - placed.len()) as u64;
         placed

@@ -12,9 +12,7 @@ use super::region_strategy::{RegionChooser, RegionStats, median, nearer_regions}
 use super::regions::Regions;
 use super::session_hash::{HashCandidate, SessionTables};
 use crate::balance::{CachePadded, PickCandidate, Picker, hash};
-use crate::model::{
-    AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, StableSort, Sticky, Strategy,
-};
+use crate::model::{AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, Sticky, Strategy};
 use crate::sys::Rng;
 
 /// Nodes of a pool by priority. Nodes that are draining, disabled or without an address are in no tier.
@@ -230,7 +228,7 @@ impl TierBuilder<'_> {
                 let id = &node.settings().id;
                 self.pool.nodes.iter().position(|written| written.id == *id)
             };
-            members.stable_sort_by_key(|(_, node)| written_position(node));
+            members.sort_by_key(|(_, node)| written_position(node));
         }
 
         let positions: Vec<u32> = members

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
-use evenkeel_core::model::{NodeId, PlanId, PoolName, StableSort};
+use evenkeel_core::model::{NodeId, PlanId, PoolName};
 
 use super::super::effect::{Effect, EffectNode};
 use super::super::location::{ContainerAddresses, NetworkAddress};
@@ -270,7 +270,7 @@ impl NodeContainers {
             .into_iter()
             .partition(|container| container.plan_id == Some(plan_id));
         // A running container comes first, because it is the one to keep.
-        own.stable_sort_by_key(|container| (container.state != ContainerPhase::Up, Reverse(container.created_s)));
+        own.sort_by_key(|container| (container.state != ContainerPhase::Up, Reverse(container.created_s)));
         Self {
             own,
             other_containers,

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use evenkeel_core::model::{NodeId, PoolName, StableSort};
+use evenkeel_core::model::{NodeId, PoolName};
 use evenkeel_core::sys::{self, NameResolver};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -658,7 +658,7 @@ impl fmt::Debug for Docker {
 
 /// Keeps one container per node. During a switch, it is the one of the later plan.
 fn keep_one_per_node(running: &mut Vec<Container>) {
-    running.stable_sort_by(|a, b| {
+    running.sort_by(|a, b| {
         let latest_first = (b.plan_id, b.created_s).cmp(&(a.plan_id, a.created_s));
         a.node.cmp(&b.node).then(latest_first)
     });

@@ -11,7 +11,7 @@ use evenkeel_core::balance::response_times::percentile_ms;
 use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
 use evenkeel_core::model::{
     Alert, AlertCondition, AlertPolicy, AlertSubject, Catalog, Node, NodeSpeed, PeerId, PlanStep, Pool, RegionName,
-    RunState, StableSort, Verdict,
+    RunState, Verdict,
 };
 use evenkeel_core::report::Traffic;
 use evenkeel_core::view::{NodeView, PoolView, View};
@@ -604,13 +604,13 @@ pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, i
     let lower_is_worse = matches!(subject.condition, AlertCondition::Speed | AlertCondition::HealthScore);
     // Several peers may report the same site.
     if matches!(subject.condition, AlertCondition::Problem(_)) {
-        affected.stable_sort_by(|(a, _), (b, _)| a.cmp(b));
+        affected.sort_by(|(a, _), (b, _)| a.cmp(b));
         affected.dedup();
     }
 
     // The worst value comes first, and unknown values come last.
     let unknown = if lower_is_worse { f64::INFINITY } else { 0.0 };
-    affected.stable_sort_by(|(_, a), (_, b)| {
+    affected.sort_by(|(_, a), (_, b)| {
         let order = a.unwrap_or(unknown).total_cmp(&b.unwrap_or(unknown));
         if lower_is_worse { order } else { order.reverse() }
     });

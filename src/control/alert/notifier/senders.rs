@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use evenkeel_core::model::{Member, Members, PeerId, ReceiverName, StableSort};
+use evenkeel_core::model::{Member, Members, PeerId, ReceiverName};
 use evenkeel_core::sys::command::TIMEOUT_MAX;
 
 use crate::alert::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
@@ -96,7 +96,7 @@ async fn send_through_peer(handle: &AlertHandle, sender: &PeerId, request: &Noti
 fn list_senders(members: &Members, failed: Option<&PeerId>) -> Vec<PeerId> {
     let own = members.own();
     let mut senders: Vec<&Member> = members.iter().collect();
-    senders.stable_sort_by_key(|member| (member.id != own.id, member.region == own.region));
+    senders.sort_by_key(|member| (member.id != own.id, member.region == own.region));
     let next = senders
         .iter()
         .position(|member| Some(&member.id) == failed)

@@ -5,7 +5,7 @@ mod lasting_problems;
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName, StableSort};
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName};
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::{NodeView, PoolView};
 
@@ -422,7 +422,7 @@ fn describe_full_nodes(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Stri
 /// Describes the cause of the most rejections. Each explanation comes with the number of clients rejected for it.
 fn describe_main_cause(explanations: impl IntoIterator<Item = (u64, String)>) -> String {
     let mut causes: Vec<(u64, String)> = explanations.into_iter().filter(|(count, _)| *count > 0).collect();
-    causes.stable_sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     match &causes[..] {
         [(_, cause)] => format!("Cause: {cause}"),
         [(_, cause), ..] => format!("Main cause: {cause}"),

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{Health, StableSort};
+use evenkeel_core::model::Health;
 
 use super::instances::missing_address_lifetime;
 use super::{FormerAddresses, HealthMonitor, MonitoredNode};
@@ -20,7 +20,7 @@ impl MonitoredNode {
     pub(super) fn addresses_to_check(&self) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
         if let Some(former) = &self.former {
-            addresses.stable_sort_by_key(|address| former.addresses.contains(address));
+            addresses.sort_by_key(|address| former.addresses.contains(address));
         }
         addresses
     }
