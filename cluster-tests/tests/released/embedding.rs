@@ -22,7 +22,7 @@ use tokio::runtime::Runtime;
 #[rustfmt::skip]
 #[path = "37a7f42d/cluster_in_one_process.rs"]
 mod cluster_in_one_process;
-#[allow(unused, unused_qualifications, clippy::all, clippy::disallowed_methods, clippy::map_unwrap_or, clippy::needless_pass_by_value, reason = "the code only has to compile")]
+#[allow(unused, unused_qualifications, clippy::all, clippy::disallowed_methods, clippy::needless_pass_by_value, clippy::print_stdout, clippy::print_stderr, reason = "the code only has to compile")]
 #[rustfmt::skip]
 #[path = "37a7f42d/doc_examples.rs"]
 mod doc_examples;
@@ -38,7 +38,7 @@ mod first_service;
 #[rustfmt::skip]
 #[path = "37a7f42d/grpc_client.rs"]
 mod grpc_client;
-#[allow(dead_code, reason = "the code only has to compile")]
+#[allow(dead_code, clippy::print_stdout, reason = "the code only has to compile")]
 #[rustfmt::skip]
 #[path = "37a7f42d/manual.rs"]
 mod manual;

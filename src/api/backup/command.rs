@@ -226,9 +226,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
 
     let (compared, has_new_hazards) = compare_with_backup(request, &backup).await?;
     let DiffResponse {
-        difference,
-        mut warnings,
-        ..
+        difference, warnings, ..
     } = compared;
     let mut body = CatalogRequest::new(backup.catalog.clone()).with_text(backup.source_text.clone());
     body.restore = has_new_hazards;

@@ -110,7 +110,7 @@ fn select_pool(routes: &[&Route], pool: &PoolName) -> Result<Vec<PurgeSelector>,
                 sites.insert(site.as_str());
             }
             None if may_store_anything && has_whole_hosts => {
-                hosts.extend(route.when.hosts.iter().map(HostPattern::as_str))
+                hosts.extend(route.when.hosts.iter().map(HostPattern::as_str));
             }
             None if may_store_anything => return Ok(vec![PurgeSelector::All]),
             _ => {}

@@ -301,7 +301,6 @@ impl SharedEntries {
     fn in_common_with(&self, other: Reader) -> Reader {
         Reader {
             keeps_secrets: other.keeps_secrets && self.is_kept_here(),
-            ..other
         }
     }
 

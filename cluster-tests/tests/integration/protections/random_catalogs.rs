@@ -237,7 +237,7 @@ fn fetch_as_stranger(peer: &Peer) -> Vec<(String, String)> {
         let (url, body) = (format!("{host}{path}"), response.text());
         match body.split_once(' ') {
             Some((node, target)) => {
-                fetched.extend(READINGS.map(|(_, read)| (format!("{node}{}", read(target)), url.clone())))
+                fetched.extend(READINGS.map(|(_, read)| (format!("{node}{}", read(target)), url.clone())));
             }
             None => fetched.push((body, url)),
         }

@@ -18,8 +18,8 @@ use crate::model::http_check::parse_target;
 use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, SectionReader, SettingType, Switch, Text, duration, inline, one_or_more, optional_table, quote,
-    section, switched_table,
+    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Switch, Text, duration, inline, one_or_more, optional_table,
+    quote, section, switched_table,
 };
 
 /// Setting type for the path of a request, without its query.
