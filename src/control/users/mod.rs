@@ -41,25 +41,30 @@ pub struct UsersHandle {
     /// The users and providers, as the workers read them.
     pub logins: Arc<Logins>,
     shared_entries: SharedEntries,
+    names: Arc<BoundNames>,
 }
 
 impl UsersHandle {
     /// Gives the saved users to `logins`, and returns the handle with the child that keeps them current.
     pub fn new(shared_entries: SharedEntries, logins: Arc<Logins>) -> (Self, ChildSpec) {
-        let handle = Self { logins, shared_entries };
+        let names = Arc::new(BoundNames(shared_entries.clone()));
+        logins.set_name_registry(Arc::<BoundNames>::downgrade(&names));
+        let handle = Self {
+            logins,
+            shared_entries,
+            names,
+        };
         handle.publish();
-        handle.logins.set_name_registry(Arc::new(handle.bound_names()));
 
         let child = ChildSpec::task("users", handle.clone(), |handle| async move {
-            let names = handle.bound_names();
-            tokio::join!(handle.keep_publishing(), names.keep_sending());
+            tokio::join!(handle.keep_publishing(), handle.names.keep_sending());
         });
         (handle, child)
     }
 
     /// Returns the names that belong to accounts at OpenID providers.
-    pub fn bound_names(&self) -> BoundNames {
-        BoundNames(self.shared_entries.clone())
+    pub fn bound_names(&self) -> &BoundNames {
+        &self.names
     }
 
     async fn keep_publishing(&self) {

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use zeroize::Zeroizing;
@@ -45,7 +45,9 @@ pub struct Logins {
     users: ArcSwap<UserTable>,
     providers: ArcSwap<BTreeMap<ProviderName, Arc<OidcProvider>>>,
     issuers: ArcSwap<BTreeMap<ProviderName, Arc<TokenIssuer>>>,
-    names: OnceLock<Arc<dyn NameRegistry>>,
+    /// Workers outlive the control plane at a restart. They must not keep its links alive, whose port the next process
+    /// needs.
+    names: OnceLock<Weak<dyn NameRegistry>>,
     /// Checks passwords, and counts failed logins.
     pub passwords: PasswordChecker,
     limiter: Arc<Limiter>,
@@ -73,13 +75,13 @@ impl Logins {
     }
 
     /// Sets the place that binds names to accounts. Only the first call has an effect.
-    pub fn set_name_registry(&self, names: Arc<dyn NameRegistry>) {
+    pub fn set_name_registry(&self, names: Weak<dyn NameRegistry>) {
         self.names.get_or_init(|| names);
     }
 
-    /// Runs [`NameRegistry::bind`] on a blocking thread.
+    /// Runs [`NameRegistry::bind`] on a blocking thread. Returns false if the registry has ended.
     pub async fn bind_name(&self, account: ProviderAccount, is_listed: bool) -> bool {
-        let Some(names) = self.names.get().map(Arc::clone) else {
+        let Some(names) = self.names.get().and_then(Weak::upgrade) else {
             return false;
         };
         let bound = sys::spawn_blocking(move || names.bind(&account, is_listed));
