@@ -165,6 +165,13 @@ const TLS_PROFILE: Custom<()> = Custom {
     show: |()| "...".to_owned(),
 };
 
+/// A site without protections has no route that could check this value.
+const EXACT_PATHS: Custom<()> = Custom {
+    allowed: || Bool.allowed(),
+    parse: |content| Bool.parse_value(content).map(drop),
+    show: |()| "...".to_owned(),
+};
+
 const HOST: Text<HostPattern> = Text::new(
     "host names, \"shop.example.com\", wildcards, \"*.example.com\", and \"*\" for all other hosts",
     parse_typed_host,
@@ -213,6 +220,7 @@ impl PassedKeys {
             };
             let setting_type = match name {
                 "clients" => CLIENTS,
+                "exact_paths" => EXACT_PATHS,
                 "tls" => TLS_PROFILE,
                 _ => unchecked_value(allowed),
             };
