@@ -1,5 +1,5 @@
 //! Tests a rolling upgrade under load: the peers of a release are replaced one by one by the current source, with their
-//! data folders, and clients lose no request.
+//! data folders, and clients lose no request. The catalog has what only the release accepts from an operator.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,17 +11,71 @@ use cluster_tests::api::{Api, Request};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
-use cluster_tests::raw::{RawClient, get_once};
+use cluster_tests::raw::RawClient;
 use cluster_tests::released_program::released_programs;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, report};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const PEERS: usize = 3;
 /// Number of clients that send one request after the other.
 const CLIENTS: usize = 4;
 /// Number of requests before the first and after each upgrade of a peer.
 const REQUESTS_BETWEEN: usize = 500;
+
+/// Sections that are unsafe, or whose meaning depends on a default that has changed.
+const UNSAFE_SECTIONS: &str = r#"
+    [[site]]
+    host = "shop.test"
+    pool = "web"
+    rate_limit = { rate = "100000/s" }
+    path = [{ path = "/admin", clients = "192.0.2.0/24" }]
+
+    [[site]]
+    host = "staging.test"
+    pool = "web"
+
+    [[jwt]]
+    name = "corp"
+    keys_url = "http://127.0.0.1:9/keys"
+    issuer = "corp"
+    audience = "crm"
+
+    [[route]]
+    name = "crm"
+    when.host = "crm.test"
+    then = { login.jwt = "corp", answer.body = "crm" }
+
+    [[server]]
+    id = "spare"
+    region = "default"
+    address = "127.0.0.3:9"
+
+    [[pool]]
+    name = "store"
+    health.type = "none"
+    failover.driver = "static"
+    node = [{ id = "store-1", address = "127.0.0.1:9" }]
+
+    [[pool]]
+    name = "payroll"
+    health.type = "none"
+    failover.driver = "static"
+    node = [{ id = "payroll-1", address = "127.0.0.2:9" }]
+    "#;
+
+/// Requests that both versions permit.
+const REQUESTS: [&str; 4] = [
+    "GET / HTTP/1.1\r\nHost: test\r\n\r\n",
+    "GET /cart HTTP/1.1\r\nHost: shop.test\r\n\r\n",
+    "GET /admin HTTP/1.1\r\nHost: staging.test\r\n\r\n",
+    "PUT /cart HTTP/1.1\r\nHost: shop.test\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
+];
+
+fn status_of(web: SocketAddr, request: &str) -> Option<u16> {
+    let response = RawClient::try_connect(web).ok()?.request(request).ok()?;
+    Some(response.status)
+}
 
 /// The clients of a load balancer or of DNS in front of the cluster: they use the peers whose `/health` returns 200.
 #[derive(Default)]
@@ -50,7 +104,7 @@ impl Clients {
             if !is_healthy(api) {
                 continue;
             }
-            let status = get_once(web, "/").map(|response| response.status);
+            let status = status_of(web, REQUESTS[turn % REQUESTS.len()]);
             if status != Some(200) {
                 let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
                 lost.push(format!("peer {}: {status:?}", turn % PEERS + 1));
@@ -87,7 +141,7 @@ fn is_healthy(api: SocketAddr) -> bool {
 fn sees_a_complete_cluster(peer: &Peer) -> bool {
     let cluster = peer.json("/api/v1/cluster");
     cluster["peers"]["alive"] == PEERS
-        && cluster["nodes"]["up"] == 2
+        && cluster["nodes"]["up"] == 4
         && peer.json("/api/v1/leader")["leader"]["id"].is_string()
 }
 
@@ -125,6 +179,7 @@ fn upgrade_under_load(release: &str, program: &Path) {
         [[pool]]
         name = "web"
         {}
+        {UNSAFE_SECTIONS}
         "#,
         pool.collect::<String>()
     );
@@ -176,9 +231,47 @@ fn upgrade_under_load(release: &str, program: &Path) {
             "the catalog outlives the upgrade: {regions}"
         );
     }
+    expect_safety_without_an_outage(&peers);
     report::figure(
         &format!("requests during the upgrade from {release}, none of them lost"),
         clients.sent.into_inner(),
+    );
+}
+
+/// Checks that the request path is corrected at once, and that the rest waits for the operator without blocking work.
+fn expect_safety_without_an_outage(peers: &[Peer]) {
+    for peer in peers {
+        let other_capitals = "GET /Admin HTTP/1.1\r\nHost: shop.test\r\n\r\n";
+        assert_eq!(status_of(peer.listener("web"), other_capitals), Some(403));
+
+        for code in ["second_way", "login_for_everybody", "unclear_spare"] {
+            wait_until(code, || {
+                let health = peer.json("/api/health");
+                let mut reasons = health["reasons"].as_array().into_iter().flatten();
+                reasons.any(|reason| reason["code"] == code)
+            });
+        }
+    }
+
+    let write = |path: &str, body: Value| {
+        let api = Api {
+            address: peers[0].api(),
+            namespace: None,
+        };
+        let response = api.request(&Request::write("POST", path, body), WAIT_TIMEOUT);
+        response.expect("a response").status
+    };
+    assert_eq!(write("/api/v1/nodes/web-2/drain", json!({})), 200);
+    assert_eq!(write("/api/v1/regions", json!({ "name": "mars" })), 201);
+    let another_way = json!({ "name": "beta", "when": { "host": "beta.test" }, "then": { "pool": "web" } });
+    assert_eq!(write("/api/v1/routes", another_way), 422);
+
+    let routes = peers[0].json("/api/v1/catalog")["desired"]["route"].clone();
+    let routes = routes.as_array().expect("a list of routes").iter();
+    let limits: Vec<&Value> = routes.filter_map(|route| route["then"].get("rate_limit")).collect();
+    assert!(
+        !limits.is_empty() && limits.iter().all(|limit| limit.get("count").is_none()),
+        "{limits:?}"
     );
 }
 
