@@ -591,6 +591,7 @@ fn joined_text(machine: &MachineResponse) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::setup::MachineSetup;
     use super::*;
 
     /// Returns the third peer of a cluster whose only elector is `a`.
@@ -600,6 +601,7 @@ mod tests {
             "id": "c", "group": 0, "follow_file": false, "drain_ms": 0, "listeners": [], "has_cluster": true,
             "founds_alone": false, "has_data": false, "has_only_secrets": false, "adds_electors": true,
             "others": ["a", "b"], "dead": [], "held_addresses": [], "election": election,
+            "setup": MachineSetup::default(),
         });
         serde_json::from_str(&machine.to_string()).unwrap()
     }

@@ -370,7 +370,7 @@ mod tests {
             common.local_keys,
             ["listener \"web\" tls.certificates", "address \"192.0.2.10\" command"]
         );
-        assert!(common.to_toml().contains("no response from d "));
+        assert!(common.to_toml().contains("no response from d\n"));
     }
 
     #[test]

@@ -176,7 +176,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("sed -i 's/:3000/:8080/; s/www.example.com/127.0.0.1/' /etc/evenkeel/catalog.toml");
     sh("evenkeel apply --yes /etc/evenkeel/catalog.toml");
     sh("systemctl restart evenkeel");
-    wait_page(&machine, "/api/openapi.json", "openapi");
+    wait_page(&machine, "/metrics", "evenkeel_");
     // A reload applies changed settings.
     use_one_file(&machine);
     wait_page(&machine, "/", "It is mine");

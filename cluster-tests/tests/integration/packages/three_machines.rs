@@ -38,6 +38,11 @@ const NODES: &str = r"
     name = 'chat'
     when.path = '/services/secret'
     then.answer.body = 'the chat'
+
+    # At the port of the others, they would be second ways to the wiki.
+    [[shared.listener]]
+    name = 'wiki'
+    listen = '0.0.0.0:81'
     ";
 
 /// The machines `lb-1` to `lb-3`, in a network of their own.
@@ -109,7 +114,7 @@ fn read_catalog(nodes: &str, floating_address: &str) -> String {
         ("email", "directory = \"https://pebble.test:14000/dir\"\nemail"),
         ("\"10.0.1.10:8000\", ", ""),
         ("10.0.1.11:8000", &node),
-        ("10.0.1.20:8000", &node),
+        ("10.0.1.20:8000", &format!("{nodes}:81")),
         ("10.0.1.30:5432", &node),
         ("https://hooks.example.com", &format!("http://{nodes}")),
         ("192.0.2.10", floating_address),

@@ -46,7 +46,11 @@ fn run(peer: &Peer, arguments: &[&str]) -> Result<String, String> {
 fn apply(peer: &Peer, flag: &str, catalog: &str) -> Result<String, String> {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&file, catalog).expect("the file is writable");
-    run(peer, &["apply", flag, file.path().to_str().expect("a path in UTF-8")])
+    // The folders of the sites do not exist.
+    run(
+        peer,
+        &["apply", "--force", flag, file.path().to_str().expect("a path in UTF-8")],
+    )
 }
 
 /// Sends a request over HTTPS. Each of `fields` ends with a line break.

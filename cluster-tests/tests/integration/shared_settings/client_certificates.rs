@@ -24,7 +24,8 @@ fn neither_port_serves_a_site_with_client_certificates_to_others() {
 
     let nodes = cluster.nodes();
     let sites = format!(
-        "[[site]]\nhost = ['bank.test', 'alias.test']\n{nodes}[[site]]\nhost = 'plain.test'\n{nodes}\
+        "[[route]]\nname = 'one-node-for-all'\nthen.second_way = true\n\
+         [[site]]\nhost = ['bank.test', 'alias.test']\n{nodes}[[site]]\nhost = 'plain.test'\n{nodes}\
          [[route]]\nname = 'open'\nwhen = {{ host = 'bank.test', path = '/open', scheme = 'http' }}\nthen.pool = 'app'\n"
     );
     let over_http = |cluster: &SharingPeers| {

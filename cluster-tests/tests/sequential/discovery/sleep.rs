@@ -30,6 +30,9 @@ then = { answer = { status = 200 } }
 name = "login"
 when = { host = "private" }
 then = { check = { pool = "auth", path = "/status/401" } }
+[[route]]
+name = "other-hosts-are-open"
+then = { second_way = true }
 "#;
 
 /// Returns the settings of a driver that takes a second for a start, and records each one.
