@@ -199,7 +199,11 @@ fn a_disconnect_is_noticed_after_pipelined_bytes() {
 fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
     run_beside_others(|| {
         let node = NodeProcess::start("stuck");
-        let pool = Pool::new("web").unchecked().line("queue_timeout = \"30s\"");
+        // A buffered upload would not occupy the node at all.
+        let pool = Pool::new("web")
+            .unchecked()
+            .line("queue_timeout = \"30s\"")
+            .line("buffer = 0");
         let peer = Peer::start(
             &Settings::default().serve("http", pool.node(&node.address().to_string(), &["max_connections = 1"])),
         );
