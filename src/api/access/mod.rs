@@ -1,6 +1,6 @@
 //! Access to the API: users with passwords, tokens for programs, and the permissions of each role.
 //!
-//! Without users, the API is reachable only from its own machine, which [`Settings`](super::Settings) ensures. By
+//! Without users, the API is reachable only from its own machine, which [`super::ApiSettings`] ensures. By
 //! default, root and the account of the peer are admins then, and others read. `socket_owner.rs` tells them apart.
 //!
 //! `core/login/` checks passwords and tokens, and limits failed logins. `gate.rs` authenticates each request,
