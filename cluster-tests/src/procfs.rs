@@ -8,6 +8,11 @@ pub fn resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmRSS:")
 }
 
+/// Returns the resident memory of a process without the pages of its program and of other files, in bytes.
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    status_bytes(pid, "RssAnon:")
+}
+
 /// Returns the peak resident memory of a process since its start or since [`forget_peak`], in bytes.
 pub fn peak_resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmHWM:")

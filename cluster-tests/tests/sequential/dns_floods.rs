@@ -307,10 +307,10 @@ fn random_names_need_no_memory() {
         };
         // The first queries fill buffers that stay; that takes more than 10,000 of them.
         send(names);
-        let before = procfs::resident_bytes(peer.pid());
+        let before = procfs::anonymous_bytes(peer.pid());
         let mut cost = Cost::default();
         cost.add(&peer, || send(names));
-        let after = procfs::resident_bytes(peer.pid());
+        let after = procfs::anonymous_bytes(peer.pid());
         report::line(&format!(
             "resident memory: {before} bytes, {after} after {names} random names"
         ));
