@@ -114,7 +114,7 @@ impl Outcomes {
     }
 }
 
-/// What the visitors of a node have shown.
+/// The verdict on a node, from the responses that its visitors got.
 pub(super) enum TrafficVerdict {
     Works,
     TooFewRequests,

@@ -10,11 +10,11 @@ pub struct Hazard {
     pub code: ProblemCode,
     /// The place to change, such as `route "staging"`.
     pub key: String,
-    /// What tells this hazard from others of its kind. It stays the same when unrelated settings change, because a
+    /// The identity of this hazard within its kind. It stays the same when unrelated settings change, because a
     /// hazard counts as new if the stored catalog has none with this code and identity.
     pub identity: String,
-    /// What is wrong, in lower case and without a full stop.
+    /// The description of the hazard, in lower case and without a full stop.
     pub wrong: String,
-    /// What to do about it, in the same form.
+    /// The remedy, in the same form.
     pub hint: String,
 }

@@ -37,7 +37,7 @@ pub(super) enum Guard {
     Rate(u64),
 }
 
-/// What a rule does with the requests that match its condition.
+/// The effect of a rule on the requests that match its condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum RuleEffect {
     Refuses,

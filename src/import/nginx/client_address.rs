@@ -1,4 +1,4 @@
-//! Who may name the client. nginx decides that for each server and location, and Evenkeel for each listener.
+//! The proxies that may name the client. nginx sets them for each server and location, and Evenkeel for each listener.
 
 use evenkeel_core::model::Cidr;
 
