@@ -65,13 +65,15 @@
 //!
 //! Cargo builds a dependency once, with the features that any crate asks for. So these features apply to your code too:
 //!
-//! - **`serde_json` has `preserve_order`.** A `Value`, a `Map` and `json!` keep their keys in the order of insertion,
-//!   and no longer sort them. If you hash, sign or compare JSON as text, call `Value::sort_all_objects` first. Structs
-//!   are written as before. `float_roundtrip` is on as well, which can change the last digit of a parsed number.
 //! - **`rustls` has `aws_lc_rs`.** If another dependency turns on `ring`, rustls has two providers and selects neither.
 //!   Then `ClientConfig::builder()` and `ServerConfig::builder()` panic, also inside other libraries. To prevent that,
 //!   call `rustls::crypto::ring::default_provider().install_default()` at the start of `main`. A peer always uses
 //!   AWS-LC; it does not read or install the default provider.
+//! - **`jsonwebtoken` has `aws_lc_rs`.** If another dependency turns on `rust_crypto`, checks of tokens panic in the
+//!   same way. Call `jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default()` at the start of `main`.
+//! - **`serde_json` has `float_roundtrip`**, so it parses numbers exactly. That can change their last digit.
+//! - **`flate2` has `zlib-rs`**, so the same data may be compressed to other bytes.
+//! - **`tracing` has `log`**, so without a subscriber its events go to the logger of the crate `log`.
 
 // Commands and pages are the only users of many items.
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]

@@ -124,9 +124,7 @@ fn describe_parameters(endpoint: &Endpoint) -> Vec<Value> {
     );
     let in_query = endpoint.layout().query.clone().into_iter().map(|(name, mut schema)| {
         // OpenAPI has the description beside the schema, not in it.
-        let description = schema
-            .as_object_mut()
-            .and_then(|schema| schema.shift_remove("description"));
+        let description = schema.as_object_mut().and_then(|schema| schema.remove("description"));
         let description = description.unwrap_or_else(|| "".into());
         json!({ "name": name, "in": "query", "description": description, "schema": schema })
     });

@@ -184,7 +184,7 @@ mod tests {
         let fault = &invalid["faults"][0];
         assert_eq!(
             names(fault),
-            ["origin", "key", "found", "wrong", "allowed", "hint"],
+            ["allowed", "found", "hint", "key", "origin", "wrong"],
             "no field is missing"
         );
         assert_eq!(fault["origin"], json!({"from": "environment", "name": "LOG_LEVEL"}));

@@ -1,4 +1,4 @@
-//! The program that the tests start uses the crates that were compiled for the tests.
+//! The features of dependencies: the program shares its build with the tests, and the library leaves JSON as it is.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -30,4 +30,17 @@ fn the_tests_add_no_feature_to_a_crate_of_the_program() {
         compiled_twice.is_empty(),
         "add the features that the tests need to `shared-build` in Cargo.toml: {compiled_twice:?}"
     );
+}
+
+/// Cargo would turn these features on for the whole program that embeds a peer. The tests must not have them either, or
+/// they would hide code that relies on the order of keys.
+#[test]
+fn no_crate_changes_how_json_or_toml_is_read_and_written() {
+    let crates = crates_with_features("--workspace --all-features --edges=normal,dev,no-proc-macro");
+    assert!(crates.iter().any(|line| line.contains("float_roundtrip")));
+
+    for feature in ["preserve_order", "arbitrary_precision"] {
+        let with_feature = Vec::from_iter(crates.iter().filter(|line| line.contains(feature)));
+        assert!(with_feature.is_empty(), "{with_feature:?}");
+    }
 }

@@ -98,7 +98,7 @@ mod tests {
         let mut desired = current.desired().clone();
         let before = current.check(&desired).unwrap().catalog;
 
-        desired.shift_remove("pool");
+        desired.remove("pool");
         let Err(CatalogWriteError::Invalid { faults }) = current.check(&desired) else {
             panic!("the listener has lost its pool")
         };

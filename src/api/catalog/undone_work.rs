@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace, differing_paths, path_to};
+use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace, path_to};
 use evenkeel_cluster::catalog::{AppliedCatalog, CatalogHistoryEntry, JsonObject};
 use evenkeel_core::sys;
 use serde_json::Value;
@@ -106,7 +106,7 @@ pub(super) fn describe_later_revisions(
 
 fn find_changed_places(current: &CatalogItems, next: &CatalogItems) -> Vec<ChangedPlace> {
     let mut changed = Vec::new();
-    for path in differing_paths(&[], &current.0, &next.0) {
+    for path in current.differing_paths(next) {
         let label = &path[0];
         let name = match current.site_of(label).or_else(|| next.site_of(label)) {
             Some(site) => format!("site {site:?}"),

@@ -188,7 +188,7 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
         }
         // The label is not a number: the region had no weight (`NO_WEIGHT`), or no settings at all (`NO_REGION`).
         Err(_) => {
-            settings.shift_remove("weight");
+            settings.remove("weight");
             let has_only_name = settings.len() == 1;
             if weight_before == NO_REGION && has_only_name {
                 regions.remove(index);
@@ -210,7 +210,7 @@ fn remove_empty_list(object: &mut JsonObject, kind: ResourceKind) {
         .and_then(Value::as_array)
         .is_some_and(Vec::is_empty)
     {
-        object.shift_remove(kind.key());
+        object.remove(kind.key());
     }
 }
 

@@ -185,7 +185,7 @@ mod tests {
             ),
             (
                 "url=https://a&method=POST&from=::1&headers=Cookie:%20a%3Db%0D%0A%0D%0AX:1",
-                Some("url=https%3A%2F%2Fa&from=%3A%3A1&method=POST&header=Cookie%3A%20a%3Db&header=X%3A1"),
+                Some("from=%3A%3A1&header=Cookie%3A%20a%3Db&header=X%3A1&method=POST&url=https%3A%2F%2Fa"),
             ),
             ("listener=mqtt&method=GET&headers=a:b", Some("listener=mqtt")),
         ] {

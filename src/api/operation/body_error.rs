@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn errors_name_the_field_and_the_expected_type() {
         let percent = "It must be a whole number. Percentage of the traffic, 1 to 100.";
-        let fields = "The fields are: id, percent, mode, nodes, action.";
+        let fields = "The fields are: action, id, mode, nodes, percent.";
         for (body, expected) in [
             (
                 json!({}),

@@ -381,6 +381,16 @@ impl ApiError {
     }
 }
 
+/// The fields of an error in a response, in the order in which people read them.
+#[derive(Serialize)]
+struct ErrorFields {
+    code: &'static str,
+    message: String,
+    hint: String,
+    #[serde(flatten)]
+    more: BTreeMap<&'static str, Value>,
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let Self {
@@ -392,11 +402,13 @@ impl IntoResponse for ApiError {
             retry_after_s,
         } = self;
 
-        let mut error = json!({ "code": code, "message": message, "hint": hint });
-        if let Some((key, value)) = more.map(|more| *more) {
-            error[key] = value;
-        }
-        let mut response = (status, Json(json!({ "error": error }))).into_response();
+        let error = ErrorFields {
+            code,
+            message,
+            hint,
+            more: BTreeMap::from_iter(more.map(|more| *more)),
+        };
+        let mut response = (status, Json(BTreeMap::from([("error", error)]))).into_response();
 
         if status == StatusCode::UNAUTHORIZED {
             for scheme in [

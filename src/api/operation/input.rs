@@ -34,8 +34,9 @@ const NAME: &str = "^[a-z0-9][a-z0-9._-]{0,62}$";
 
 /// The place of each field of an operation in a request.
 ///
-/// If the path has a parameter, it is the first field. The other fields of a `GET` or `DELETE` are query parameters.
-/// Those of a `POST` or `PUT` are the body, except for [`ApiRoute::query`]. A field with the name `body` is all of it.
+/// If the path has a parameter, it is the first required field. The other fields of a `GET` or `DELETE` are query
+/// parameters. Those of a `POST` or `PUT` are the body, except for [`ApiRoute::query`]. A field with the name `body` is
+/// all of it.
 #[derive(Debug)]
 pub(crate) struct InputLayout {
     path: Option<String>,
@@ -60,21 +61,22 @@ impl InputLayout {
 
     /// Creates the layout by assigning each field in the schema of an operation to the path, the query or the body.
     pub(crate) fn from_schema(route: &ApiRoute, schema: Value) -> Self {
-        let mut fields = schema["properties"]
-            .as_object()
-            .cloned()
-            .unwrap_or_default()
-            .into_iter();
-        // The parameter in the path is the first field.
+        let mut fields = schema["properties"].as_object().cloned().unwrap_or_default();
+
+        // Only `required` lists fields in the order of their declaration, because it is an array.
         let path = if route.path.contains('{') {
-            fields.next().map(|(name, _)| name)
+            schema["required"][0].as_str().map(str::to_owned)
         } else {
             None
         };
+        if let Some(name) = &path {
+            fields.remove(name);
+        }
 
         let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
-        let (body_fields, query_fields): (JsonObject, JsonObject) =
-            fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
+        let (body_fields, query_fields): (JsonObject, JsonObject) = fields
+            .into_iter()
+            .partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
         let query = Self::query_schemas(route, query_fields, &body_fields);
 
         let mut required_in_body = schema["required"].as_array().cloned().unwrap_or_default();
@@ -101,7 +103,7 @@ impl InputLayout {
         }
         if let Some(mut field_schema) = body_fields.get(BODY).cloned() {
             if let Some(keywords) = field_schema.as_object_mut() {
-                keywords.shift_remove("default");
+                keywords.remove("default");
             }
             return Some(field_schema);
         }
@@ -211,7 +213,7 @@ impl InputLayout {
         Ok(fields)
     }
 
-    /// Converts the fields of a request to its operation. The error names the first invalid or missing one.
+    /// Converts the fields of a request to its operation. The error names one that is invalid or missing.
     pub(crate) fn convert<O: DeserializeOwned>(&self, fields: &Value) -> Result<O, ApiError> {
         serde_path_to_error::deserialize(fields).map_err(|error| self.describe_error(fields, &error))
     }
@@ -278,7 +280,7 @@ impl InputLayout {
         let body = if self.body.is_none() {
             None
         } else if self.is_whole_body {
-            fields.shift_remove(BODY)
+            fields.remove(BODY)
         } else {
             Some(fields.into())
         };
@@ -290,7 +292,7 @@ impl InputLayout {
         let Some(name) = &self.path else {
             return template.to_owned();
         };
-        let value = fields.shift_remove(name);
+        let value = fields.remove(name);
         if let Some(value) = value
             && let Some((prefix, _)) = template.split_once('{')
             && let Some((_, suffix)) = template.split_once('}')
@@ -304,7 +306,7 @@ impl InputLayout {
     fn take_query_parameters(&self, fields: &mut JsonObject) -> Vec<String> {
         let mut parameters = Vec::new();
         for name in self.query.keys().filter(|name| !self.is_in_body(name)) {
-            let values = match fields.shift_remove(name) {
+            let values = match fields.remove(name) {
                 // An array repeats its parameter: `name=a&name=b`.
                 Some(Value::Array(items)) => items,
                 Some(value) => vec![value],
@@ -336,7 +338,7 @@ fn simplify_parameter(schema: &mut Value) {
         .and_then(Value::as_array)
         .filter(|all| all.last() == Some(&json!({ "type": "null" })));
     if let Some(Value::Object(not_null)) = alternatives.map(|all| all[0].clone()) {
-        schema.shift_remove("anyOf");
+        schema.remove("anyOf");
         schema.extend(not_null);
     }
 
@@ -442,4 +444,29 @@ text_parameters! {
     ], "examples": ["-2h"] };
     /// An IP address.
     IpText = { "anyOf": [{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }] };
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::api::subjects::public_endpoints;
+
+    #[test]
+    fn each_path_parameter_goes_to_the_field_for_it() {
+        // The placeholders in paths whose field has another name, except `id` and `name`.
+        let renamed = [("intent", "plan"), ("country", "region"), ("id", "peer")];
+
+        let mut count = 0;
+        for endpoint in public_endpoints() {
+            let path = endpoint.route.path;
+            let Some(placeholder) = path.split(['{', '}']).nth(1) else {
+                continue;
+            };
+
+            let field = endpoint.layout().path.as_deref().expect(path);
+            let fits = [placeholder, "id", "name"].contains(&field) || renamed.contains(&(placeholder, field));
+            assert!(fits, "{path}: {field}");
+            count += 1;
+        }
+        assert!(count > 50, "{count}");
+    }
 }

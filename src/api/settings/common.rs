@@ -240,7 +240,7 @@ fn push_once(list: &mut Vec<String>, text: String) {
 fn remove_key(table: &mut Value, key: &str) -> Option<Value> {
     match key.split_once('.') {
         Some((section, inner)) => remove_key(table.get_mut(section)?, inner),
-        None => table.as_object_mut()?.shift_remove(key),
+        None => table.as_object_mut()?.remove(key),
     }
 }
 
@@ -268,7 +268,9 @@ fn comment_list(heading: &str, lines: &[String]) -> String {
 
 fn format_item(kind: SharedKind, item: &JsonObject) -> String {
     let mut lines = vec![format!("[[shared.{}]]", kind.section())];
-    for (key, value) in item {
+    let mut entries = Vec::from_iter(item);
+    entries.sort_by_key(|&(key, _)| (key != kind.name_key(), key));
+    for (key, value) in entries {
         lines.push(format_key(key, value));
     }
 
@@ -395,6 +397,7 @@ mod tests {
         for line in [
             "Keep the folders that are already listed",
             "merge the keys into that one",
+            "[[shared.listener]]\nname = \"web\"\naccess_log = ",
             "#   [[shared.webhook]]\n",
             "#   listener \"one\": only at a\n",
             " file_folders = [\"/var/www/docs\"]\n",

@@ -497,7 +497,7 @@ async fn invalid_requests_get_an_error_code_and_a_hint() {
             "/api/v1/nodes?color=red",
             400,
             "unknown_query",
-            "Query parameters of this path: pool, limit, after",
+            "Query parameters of this path: after, limit, pool",
         ),
         (
             "/metrics?x",

@@ -70,6 +70,27 @@ mod tests {
     }
 
     #[test]
+    fn a_merge_keeps_lists_whose_order_is_not_that_of_the_names() {
+        let catalog = |routes: &[&str], nodes: &[&str]| {
+            let routes = Vec::from_iter(routes.iter().map(|name| json!({ "name": name })));
+            let nodes = Vec::from_iter(nodes.iter().map(|id| json!({ "id": id })));
+            JsonObject::from_iter([
+                ("route".to_owned(), json!(routes)),
+                ("pool".to_owned(), json!([{ "name": "web", "node": nodes }])),
+            ])
+        };
+        let edit = FileEdit {
+            previous: Arc::new(catalog(&["z", "a"], &["y", "b"])),
+            desired: Arc::new(catalog(&["z", "m", "a"], &["y", "b"])),
+        };
+
+        assert_eq!(
+            edit.apply_to(&catalog(&["z", "c", "a"], &["y", "b", "a"])),
+            catalog(&["z", "m", "c", "a"], &["y", "b", "a"])
+        );
+    }
+
+    #[test]
     fn without_a_saved_file_the_history_tells_what_the_file_has_removed() {
         let versions = VersionStore::default();
         let file = Arc::new(pools(&["new"]));

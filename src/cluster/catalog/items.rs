@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use evenkeel_core::model::{Route, SharedKind};
+use indexmap::IndexMap;
 use serde_json::Value;
 
 use super::json::JsonObject;
@@ -12,10 +13,10 @@ use super::resource::ResourceKind;
 /// The key under which a node has the name of its pool. No setting has a space in its name.
 const POOL_KEY: &str = "in pool";
 
-/// The items of a catalog in its order, by labels such as `node "web-1"`, `shared.listener "db"` and `acme`. Nodes are
-/// items of their own, because they keep their identity in another pool.
+/// The items of a catalog in the order of its lists, by labels such as `node "web-1"`, `shared.listener "db"` and
+/// `acme`. Nodes are items of their own, because they keep their identity in another pool. Equality ignores the order.
 #[derive(Default, PartialEq)]
-pub struct CatalogItems(pub JsonObject);
+pub struct CatalogItems(pub(super) IndexMap<String, Value>);
 
 /// Something in a catalog that a change can set.
 #[derive(Clone, Debug, PartialEq)]
@@ -81,7 +82,7 @@ impl CatalogItems {
             .is_some_and(|nodes| nodes.iter().all(Value::is_object));
 
         let nodes = match &mut item {
-            Value::Object(pool) if section == "pool" && has_nodes => pool.shift_remove("node"),
+            Value::Object(pool) if section == "pool" && has_nodes => pool.remove("node"),
             _ => None,
         };
         self.0.insert(label, item);
@@ -101,7 +102,7 @@ impl CatalogItems {
                 && let Some(Value::Object(mut node)) = self.0.swap_remove(*label)
                 && let Some(Value::Object(pool)) = self.0.get_mut(&pool)
             {
-                node.shift_remove(POOL_KEY);
+                node.remove(POOL_KEY);
                 append(pool, "node", node.into());
             }
         }
@@ -138,6 +139,31 @@ impl CatalogItems {
     pub fn get(&self, path: &[String]) -> Option<&Value> {
         let (label, keys) = path.split_first()?;
         keys.iter().try_fold(self.0.get(label)?, |value, key| value.get(key))
+    }
+
+    /// Removes the value at a path as in [`ItemPlace::Key`]. The order of the items may change.
+    pub(super) fn remove(&mut self, path: &[String]) -> Option<Value> {
+        let (label, keys) = path.split_first()?;
+        let Some((last_key, outer_keys)) = keys.split_last() else {
+            return self.0.swap_remove(label);
+        };
+
+        let item = self.0.get_mut(label)?;
+        let table = outer_keys.iter().try_fold(item, |value, key| value.get_mut(key))?;
+        table.as_object_mut()?.remove(last_key)
+    }
+
+    /// Returns the labels of this catalog, followed by those that only `other` has.
+    pub(super) fn labels_of_both<'i>(&'i self, other: &'i Self) -> impl Iterator<Item = &'i String> {
+        let further_labels = other.0.keys().filter(|label| !self.contains(label));
+        self.0.keys().chain(further_labels)
+    }
+
+    /// Returns the paths of the values that differ in `other`.
+    pub fn differing_paths(&self, other: &Self) -> Vec<Vec<String>> {
+        self.labels_of_both(other)
+            .flat_map(|label| differing_paths(vec![label.clone()], self.0.get(label), other.0.get(label)))
+            .collect()
     }
 
     /// Returns the value at a place. That of an order is the list of the two names.
@@ -238,17 +264,13 @@ pub fn path_to(path: &[String], key: &str) -> Vec<String> {
     longer
 }
 
-/// Returns the paths of the values that differ between two tables at `path`.
-pub fn differing_paths(path: &[String], one: &JsonObject, other: &JsonObject) -> Vec<Vec<String>> {
-    let mut paths = Vec::new();
-    for key in keys_of_both(one, other) {
-        match (one.get(key), other.get(key)) {
-            (one, other) if one == other => {}
-            (Some(Value::Object(one)), Some(Value::Object(other))) => {
-                paths.extend(differing_paths(&path_to(path, key), one, other));
-            }
-            _ => paths.push(path_to(path, key)),
-        }
+/// Returns the paths at or below `path` at which two values differ.
+pub(super) fn differing_paths(path: Vec<String>, one: Option<&Value>, other: Option<&Value>) -> Vec<Vec<String>> {
+    match (one, other) {
+        _ if one == other => Vec::new(),
+        (Some(Value::Object(one)), Some(Value::Object(other))) => keys_of_both(one, other)
+            .flat_map(|key| differing_paths(path_to(&path, key), one.get(key), other.get(key)))
+            .collect(),
+        _ => vec![path],
     }
-    paths
 }

@@ -11,7 +11,8 @@ use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visit
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Number, Value};
 
-/// A JSON object in a catalog document.
+/// A JSON object in a catalog document. Its keys have no reliable order: they are sorted, unless a program that embeds
+/// a peer turns on the feature `preserve_order` of `serde_json`.
 pub type JsonObject = serde_json::Map<String, Value>;
 
 /// Reason why bytes cannot be parsed as a catalog document.

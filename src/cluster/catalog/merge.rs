@@ -28,7 +28,14 @@ impl CatalogMerge {
         let current = CatalogItems::new(current.clone());
 
         let mut conflicts = Vec::new();
-        let merged = CatalogItems(merge_tables(&[], &base.0, &edited.0, &current.0, &mut conflicts));
+        let mut merged = CatalogItems::default();
+        for label in edited.labels_of_both(&current) {
+            let [before, ours, theirs] = [&base, &edited, &current].map(|items| items.0.get(label));
+            if let Some(item) = merge_values(vec![label.clone()], before, ours, theirs, &mut conflicts) {
+                merged.0.insert(label.clone(), item);
+            }
+        }
+
         Self {
             base,
             edited,
@@ -42,9 +49,9 @@ impl CatalogMerge {
     /// Reports and removes the values that the user has deleted from an outdated text, and that are still there. The
     /// stored text may have them in another form, or not at all if they come from the API.
     pub fn repeat_removals(&mut self, seen: &CatalogItems, wanted: &CatalogItems) {
-        for path in differing_paths(&[], &seen.0, &wanted.0) {
+        for path in seen.differing_paths(wanted) {
             if wanted.get(&path).is_none() && self.merged.get(&path) == seen.get(&path) {
-                remove_at(&mut self.merged.0, &path);
+                self.merged.remove(&path);
                 self.conflicts.push(ItemPlace::Key(path));
             }
         }
@@ -86,11 +93,9 @@ impl CatalogMerge {
     /// Returns the first key at or below a place that others have changed. Its author is the other party.
     pub fn find_cause(&self, place: &ItemPlace) -> ItemPlace {
         if let ItemPlace::Key(path) = place
-            && let Some(Value::Object(base)) = self.base.get(path)
-            && let Some(Value::Object(current)) = self.current.get(path)
-            && let Some(first) = differing_paths(path, base, current).into_iter().next()
+            && let Some(first) = differing_paths(path.clone(), self.base.get(path), self.current.get(path)).first()
         {
-            return ItemPlace::Key(first);
+            return ItemPlace::Key(first.clone());
         }
         place.clone()
     }
@@ -174,8 +179,8 @@ impl CatalogMerge {
 enum ItemTrait<'i> {
     NodeAddress(&'i Value),
     RouteActions(&'i Value),
-    /// A host, with the first key of `then`. A site has a route for each kind of action.
-    RouteHost(&'i Value, Option<&'i String>),
+    /// A host, with one key of `then`. A site has a route for each kind of action.
+    RouteHost(&'i Value, &'i str),
     CertificateName(&'i Value),
 }
 
@@ -186,9 +191,9 @@ fn identifying_traits<'i>(label: &str, item: &'i Value) -> Vec<ItemTrait<'i>> {
         Some("node") => traits.push(ItemTrait::NodeAddress(&item["address"])),
         Some("route") => {
             traits.push(ItemTrait::RouteActions(&item["then"]));
-            let action = item["then"].as_object().and_then(|then| then.keys().next());
             for host in one_or_many(&item["when"]["host"]) {
-                traits.push(ItemTrait::RouteHost(host, action));
+                let actions = item["then"].as_object().into_iter().flat_map(JsonObject::keys);
+                traits.extend(actions.map(|action| ItemTrait::RouteHost(host, action)));
             }
         }
         Some("certificate") => traits.extend(one_or_many(&item["names"]).iter().map(ItemTrait::CertificateName)),
@@ -205,44 +210,33 @@ fn one_or_many(value: &Value) -> &[Value] {
     }
 }
 
-/// Merges the tables at `path`. A list counts as one value.
-fn merge_tables(
-    path: &[String],
-    base: &JsonObject,
-    edited: &JsonObject,
-    current: &JsonObject,
+/// Merges the values at `path`; `None` stands for a missing one. A list counts as one value.
+fn merge_values(
+    path: Vec<String>,
+    base: Option<&Value>,
+    edited: Option<&Value>,
+    current: Option<&Value>,
     conflicts: &mut Vec<ItemPlace>,
-) -> JsonObject {
-    let empty = JsonObject::new();
-    let mut merged = JsonObject::new();
-
-    for key in keys_of_both(edited, current) {
-        let before = base.get(key);
-        let value = match (edited.get(key), current.get(key)) {
-            (ours, theirs) if ours == before || ours == theirs => theirs.cloned(),
-            (ours, theirs) if theirs == before => ours.cloned(),
-            (Some(Value::Object(ours)), Some(Value::Object(theirs))) => {
-                let before = before.and_then(Value::as_object).unwrap_or(&empty);
-                Some(merge_tables(&path_to(path, key), before, ours, theirs, conflicts).into())
+) -> Option<Value> {
+    match (edited, current) {
+        _ if edited == base || edited == current => current.cloned(),
+        _ if current == base => edited.cloned(),
+        (Some(Value::Object(ours)), Some(Value::Object(theirs))) => {
+            let mut merged = JsonObject::new();
+            for key in keys_of_both(ours, theirs) {
+                let before = base.and_then(|base| base.get(key));
+                if let Some(value) =
+                    merge_values(path_to(&path, key), before, ours.get(key), theirs.get(key), conflicts)
+                {
+                    merged.insert(key.clone(), value);
+                }
             }
-            (ours, _) => {
-                conflicts.push(ItemPlace::Key(path_to(path, key)));
-                ours.cloned()
-            }
-        };
-        if let Some(value) = value {
-            merged.insert(key.clone(), value);
+            Some(merged.into())
         }
-    }
-    merged
-}
-
-fn remove_at(table: &mut JsonObject, path: &[String]) {
-    let Some((key, rest)) = path.split_first() else { return };
-    if rest.is_empty() {
-        table.swap_remove(key);
-    } else if let Some(Value::Object(inner)) = table.get_mut(key) {
-        remove_at(inner, rest);
+        _ => {
+            conflicts.push(ItemPlace::Key(path));
+            edited.cloned()
+        }
     }
 }
 

@@ -245,7 +245,7 @@ fn check_or_add_name(content: &mut JsonObject, name: &ResourceName) -> Result<()
         // Values that are not strings are reported when the document is checked.
         Some(_) => Ok(()),
         None => {
-            content.shift_insert(0, id_key.to_owned(), Value::String(name.id.clone()));
+            content.insert(id_key.to_owned(), Value::String(name.id.clone()));
             Ok(())
         }
     }
@@ -307,7 +307,7 @@ pub(super) fn delete_resource(desired: &mut JsonObject, name: &ResourceName) -> 
         list.remove(index);
         // Remove the empty list, as if it had never existed.
         if list.is_empty() {
-            parent.shift_remove(key);
+            parent.remove(key);
         }
         return Ok(());
     }

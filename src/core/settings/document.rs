@@ -234,7 +234,7 @@ impl DocumentTable {
         self.0.push((key.to_owned(), value));
     }
 
-    /// Converts a JSON object, and keeps the order of its keys.
+    /// Converts a JSON object. The order in which its keys were written is not known.
     pub fn from_json(object: &Map<String, Value>, origin: &ValueOrigin) -> Self {
         let entries = object
             .iter()

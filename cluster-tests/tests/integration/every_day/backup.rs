@@ -66,13 +66,14 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
         "{}",
         piped.err
     );
-    assert!(
-        piped
-            .err
-            .starts_with(r#"{"file":"-","users":1,"certificates":0,"bans":1,"#),
-        "{}",
-        piped.err
-    );
+    for field in [
+        r#""file":"-","#,
+        r#""users":1,"#,
+        r#""certificates":0,"#,
+        r#""bans":1,"#,
+    ] {
+        assert!(piped.err.starts_with('{') && piped.err.contains(field), "{}", piped.err);
+    }
     let saved = old.sudo(&format!("backup {file}")).out;
     for expected in ["1 user, 0 certificates and 1 ban", "private keys", "/evenkeel.toml\n"] {
         assert!(saved.contains(expected), "{saved}");
