@@ -27,7 +27,6 @@ pub(crate) mod fuzzing;
 mod geoip;
 mod hazards;
 mod hosts;
-pub(crate) mod limit_counts;
 mod listener_parts;
 mod loaded;
 mod missing_parts;
@@ -85,6 +84,7 @@ pub use sources::{SettingsFlags, SettingsSources};
 use std::path::Path;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::limit_counts;
 use evenkeel_core::settings::{DocumentReader, DocumentTable, parse_toml};
 
 use self::optional_parts::OptionalParts;
@@ -152,7 +152,9 @@ fn read_document(
     let sites = sites::expand(&mut reader, &mut root);
     let own_items = shared::take_own_items(&mut reader, &mut root);
     short_forms::expand(&mut root);
-    limit_counts::complete_file(&mut root);
+    // Taken before the defaults, because a written `count` changes a stored limit, and the default does not.
+    let desired = catalog_part::catalog_document(&root);
+    limit_counts::complete_document(&mut root);
 
     let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
         FileSections::read(s, &sources.machine, parts, &program.cluster)
@@ -170,10 +172,7 @@ fn read_document(
         );
     }
 
-    let mut settings = sections.and_then(|sections| {
-        let desired = catalog_part::catalog_document(&root).ok()?;
-        sections.build(&mut reader, desired)
-    });
+    let mut settings = sections.and_then(|sections| sections.build(&mut reader, desired.ok()?));
     if let Some(settings) = &mut settings {
         settings.peer.shared.own_items = own_items;
         settings.peer.shared.settings_folder = folder.map(Path::to_owned);

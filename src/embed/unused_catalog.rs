@@ -1,5 +1,6 @@
 //! Warns of the sections in the settings of a program that the catalog of its cluster overrides.
 
+use evenkeel_cluster::catalog::limit_counts;
 use evenkeel_cluster::state::State;
 use serde_json::Value;
 
@@ -18,7 +19,8 @@ pub(super) fn warn_of_unused_catalog(loaded: &mut LoadedSettings, state: &State)
         return;
     }
 
-    for (part, written) in peer.desired.iter() {
+    let desired = limit_counts::complete_file(&peer.desired, state.applied.desired());
+    for (part, written) in &desired {
         let in_effect = committed
             .and_then(|catalog| catalog.get(part))
             .map(sections)

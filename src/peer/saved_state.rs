@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::{
-    self, AppliedCatalog, CatalogBody, FileEdit, ManagedAlerts, NodeContainer, VERSIONS_FOLDER, VersionStore,
+    self, AppliedCatalog, CatalogBody, FileEdit, JsonObject, ManagedAlerts, NodeContainer, VERSIONS_FOLDER,
+    VersionStore, limit_counts,
 };
 use evenkeel_cluster::election::{CommittedValue, ElectionStore};
 use evenkeel_cluster::shared_entries::{SavedEntries, load_entries};
@@ -164,7 +165,8 @@ fn catalog_with_file(
 /// Returns the catalog that a peer serves from its start: the last one that it knows to be committed, or else that of
 /// its settings file. Blocks.
 fn initial_catalog(settings: &PeerSettings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
-    let from_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
+    let desired = limit_counts::complete_file(&settings.desired, &JsonObject::new());
+    let from_file = AppliedCatalog::from_file(Arc::new(desired), Arc::new(settings.catalog.clone()));
     let read = match committed {
         None => return from_file,
         Some(Ok(committed)) => catalog::load_committed(committed),

@@ -45,7 +45,7 @@ pub struct PeerSettings {
     pub proxy: ProxySettings,
     /// Catalog from the settings file.
     pub catalog: Catalog,
-    /// The document that users write, from which `catalog` was read.
+    /// The document that users write, from which `catalog` was read. Its limits lack the default of `count`.
     pub desired: Arc<Map<String, Value>>,
     /// The catalog's sections of the settings file, with their comments; `None`: no text results in `desired`.
     pub text: Option<CatalogText>,

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use evenkeel_cluster::catalog::{Etag, TEXT_NOT_STORED};
+use evenkeel_cluster::catalog::{Etag, TEXT_NOT_STORED, limit_counts};
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
 use evenkeel_core::sys;
 use serde::Serialize;
@@ -18,7 +18,6 @@ use crate::api::catalog::{CatalogRequest, DiffCatalog, DiffResponse, GetCatalog,
 use crate::api::client::{CliError, RequestArgs, confirm, format_count, format_warnings, report_progress, secret_file};
 use crate::api::election::GetLeader;
 use crate::api::settings::rollout::PeerSurvey;
-use crate::config::limit_counts;
 
 /// Number of secrets in one request, which stays below the limit of the API even if all have the largest size.
 const SECRETS_PER_REQUEST: usize = 24;

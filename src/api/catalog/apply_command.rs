@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use evenkeel_cluster::catalog::{
-    CatalogDiff, Etag, JsonObject, TEXT_BYTES_MAX, TEXT_NOT_STORED, WriteReceipt, site_checks,
+    CatalogDiff, Etag, JsonObject, TEXT_BYTES_MAX, TEXT_NOT_STORED, WriteReceipt, limit_counts, site_checks,
 };
 use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use super::{CatalogRequest, DiffCatalog, GetCatalog, PutCatalog};
 use crate::api::client::{ApiConnection, CliError, RequestArgs, confirm, describe_revision, format_warnings};
 use crate::api::health::GetDetailedHealth;
 use crate::api::settings::rollout::PeerSurvey;
-use crate::config::{self, CatalogSections, SitePlaces, SkippedSection, catalog_text, limit_counts};
+use crate::config::{self, CatalogSections, SitePlaces, SkippedSection, catalog_text};
 
 /// Exit code of `catalog diff --exit-code` for a file that differs. Errors have 1 and 64.
 const DIFFERS: u8 = 2;

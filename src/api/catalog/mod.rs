@@ -36,7 +36,7 @@ use std::sync::Arc;
 use evenkeel_cluster::catalog::schema::is_about_filled_pool;
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, CatalogWriteError, Etag,
-    JsonObject, ManagedState, WriteReceipt, common_level, compare_documents, encode_canonical,
+    JsonObject, ManagedState, WriteReceipt, common_level, compare_documents, encode_canonical, limit_counts,
 };
 use evenkeel_control::problems::PeerSetups;
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
@@ -57,7 +57,6 @@ use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
     rfc3339_from_ms, run_blocking,
 };
-use crate::config::limit_counts;
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -172,7 +171,8 @@ pub(crate) struct CatalogFileResponse {
 
 impl CatalogFileResponse {
     fn from_handles(handles: &Handles, applied: &AppliedCatalog) -> Self {
-        let differs = encode_canonical(&handles.catalog_file.last_read()) != encode_canonical(applied.desired());
+        let in_file = limit_counts::complete_file(&handles.catalog_file.last_read(), applied.desired());
+        let differs = encode_canonical(&in_file) != encode_canonical(applied.desired());
         Self {
             follow: handles.catalog_file.is_followed,
             differs,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use axum::http::{HeaderValue, StatusCode, header};
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, common_level,
-    find_resource, hide_resource_secrets, list_resources,
+    find_resource, hide_resource_secrets, limit_counts, list_resources,
 };
 use evenkeel_control::failover::OperationAction;
 use evenkeel_core::model::Server;
@@ -19,7 +19,6 @@ use crate::api::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, endpoints_of, parse_node_id,
 };
 use crate::config::descriptions::descriptions;
-use crate::config::limit_counts;
 use crate::peer::Handles;
 
 /// The paths of the list and of one resource, for each kind except nodes.

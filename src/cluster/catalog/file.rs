@@ -84,8 +84,10 @@ impl CatalogFile {
     }
 
     /// Returns true if this is the file that was applied last, so that it would change nothing.
-    pub fn is_applied(&self, desired: &JsonObject) -> bool {
-        self.state.borrow().last_applied.as_deref() == Some(desired)
+    pub fn is_applied(&self, written: &JsonObject) -> bool {
+        let last_applied = self.state.borrow().last_applied.clone();
+        let edit = last_applied.map(|previous| FileEdit::new(previous, written));
+        edit.is_some_and(|edit| edit.previous == edit.desired)
     }
 
     /// Records that the file was read again. With `applies`, its changes go to the catalog of the cluster.
@@ -214,14 +216,14 @@ impl CatalogFile {
 
             let (file, version) = (self.clone(), Arc::clone(&to_apply));
             let prepared = spawn_blocking(move || file.prepare_write(&version, &committed)).await;
-            let outcome = match prepared.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok(write) => self.send_until_decided(write).await,
-                Err(reason) => ApplyOutcome::Rejected { reason },
+            let (edit, write) = match prepared.unwrap_or_else(|error| Err(error.to_string())) {
+                Ok(prepared) => prepared,
+                Err(reason) => return self.record_result(&to_apply, Err(reason)),
             };
 
-            match outcome {
+            match self.send_until_decided(write).await {
                 ApplyOutcome::Committed { revision } => {
-                    self.record_as_applied(&to_apply.desired).await;
+                    self.record_as_applied(&edit.desired).await;
                     return self.record_result(&to_apply, Ok(revision));
                 }
                 ApplyOutcome::Rejected { reason } => return self.record_result(&to_apply, Err(reason)),
@@ -234,20 +236,21 @@ impl CatalogFile {
         }
     }
 
-    /// Creates the write that adds the changes of a file to the `committed` catalog. Blocks.
-    fn prepare_write(&self, file: &FileVersion, committed: &CommittedValue) -> Result<CatalogWrite, String> {
+    /// Returns the changes of a file, and the write that adds them to the `committed` catalog. Blocks.
+    fn prepare_write(
+        &self,
+        file: &FileVersion,
+        committed: &CommittedValue,
+    ) -> Result<(FileEdit, CatalogWrite), String> {
         let current = CatalogBody::parse(&committed.value.body).map_err(|error| error.to_string())?;
         let last_applied = self.state.borrow().last_applied.clone();
         let edit = match last_applied {
-            Some(previous) => FileEdit {
-                previous,
-                desired: Arc::clone(&file.desired),
-            },
+            Some(previous) => FileEdit::new(previous, &file.desired),
             None => FileEdit::load(&file.desired, &self.catalog.versions(), &current),
         };
 
         let desired = edit.apply_to(&current.desired);
-        let (author, text) = if desired == *file.desired {
+        let (author, text) = if desired == *edit.desired {
             (
                 WHOLE_FILE,
                 file.text.clone().map_or(TextChange::Remove, TextChange::Set),
@@ -256,13 +259,14 @@ impl CatalogFile {
             // The text of the file lacks what users have added.
             (MERGED_FILE, TextChange::Keep)
         };
-        Ok(CatalogWrite {
+        let write = CatalogWrite {
             text,
             if_match: Some(current.etag()),
             ..self
                 .catalog
                 .new_write(CatalogChange::Apply { desired }, Author::new(author))
-        })
+        };
+        Ok((edit, write))
     }
 
     /// Sends a write. One that may have been committed is repeated until that is known, even if a newer file waits,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::json::JsonObject;
+use super::limit_counts::complete_file;
 use super::merge::CatalogMerge;
 use super::replicated_value::CatalogBody;
 use super::versions::{VERSIONS_FOLDER, VersionStore};
@@ -19,14 +20,20 @@ pub(super) const MERGED_FILE: &str = "settings file (merged)";
 pub struct FileEdit {
     /// The version that was applied last.
     pub previous: Arc<JsonObject>,
-    /// The version that the file has now.
+    /// The version that the file has now, with the default `count` in its new limits.
     pub desired: Arc<JsonObject>,
 }
 
 impl FileEdit {
-    /// Compares `desired` with the file that `versions` has saved. Without one, the history of `current` tells which
-    /// file was applied last. If it does not, all of `desired` counts as new, so nothing is removed. Blocks.
-    pub fn load(desired: &Arc<JsonObject>, versions: &VersionStore, current: &CatalogBody) -> Self {
+    /// Compares what is `written` in the file with the version that was applied last. Blocks.
+    pub(super) fn new(previous: Arc<JsonObject>, written: &JsonObject) -> Self {
+        let desired = Arc::new(complete_file(written, &previous));
+        Self { previous, desired }
+    }
+
+    /// Compares `written` with the file that `versions` has saved. Without one, the history of `current` tells which
+    /// file was applied last. If it does not, all of `written` counts as new, so nothing is removed. Blocks.
+    pub fn load(written: &JsonObject, versions: &VersionStore, current: &CatalogBody) -> Self {
         let from_history = || {
             let entry = current.history.iter().rfind(|entry| entry.by.as_str() == WHOLE_FILE)?;
             if entry.etag == current.etag() {
@@ -35,9 +42,12 @@ impl FileEdit {
             versions.get(entry.etag)
         };
 
-        Self {
-            previous: Arc::new(versions.read_followed().or_else(from_history).unwrap_or_default()),
-            desired: Arc::clone(desired),
+        match versions.read_followed().or_else(from_history) {
+            Some(previous) => Self::new(Arc::new(previous), written),
+            None => Self {
+                previous: Arc::default(),
+                desired: Arc::new(complete_file(written, &current.desired)),
+            },
         }
     }
 
@@ -60,7 +70,7 @@ pub fn read_followed_file(data_folder: &Path) -> Option<JsonObject> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -93,7 +103,7 @@ mod tests {
     #[test]
     fn without_a_saved_file_the_history_tells_what_the_file_has_removed() {
         let versions = VersionStore::default();
-        let file = Arc::new(pools(&["new"]));
+        let file = pools(&["new"]);
         let mut current = CatalogBody::first(pools(&["old"]), &"ams".parse().unwrap(), 0);
         let edit = FileEdit::load(&file, &versions, &current);
         assert_eq!(edit.apply_to(&current.desired), pools(&["new"]));
@@ -101,5 +111,25 @@ mod tests {
         current.history.clear();
         let edit = FileEdit::load(&file, &versions, &current);
         assert_eq!(edit.apply_to(&current.desired), pools(&["new", "old"]));
+    }
+
+    #[test]
+    fn a_stored_limit_gets_a_count_only_if_the_file_names_one() {
+        let routes = |limits: &[Value]| {
+            let route = |(index, limit)| json!({ "name": format!("r{index}"), "then": { "rate_limit": limit } });
+            let routes = Vec::from_iter(limits.iter().enumerate().map(route));
+            JsonObject::from_iter([("route".to_owned(), json!(routes))])
+        };
+        let plain = || json!({ "rate": "7/s" });
+        let shared = || json!({ "rate": "7/s", "count": "cluster" });
+        let file = routes(&[plain(), shared(), plain()]);
+
+        let mut current = CatalogBody::first(routes(&[plain(), plain()]), &"ams".parse().unwrap(), 0);
+        let apply =
+            |current: &CatalogBody| FileEdit::load(&file, &VersionStore::default(), current).apply_to(&current.desired);
+        assert_eq!(apply(&current), routes(&[plain(), shared(), shared()]));
+
+        current.history.clear();
+        assert_eq!(apply(&current), routes(&[plain(), shared(), shared()]));
     }
 }

@@ -42,6 +42,7 @@ mod file_edit;
 mod handle;
 pub mod items;
 mod json;
+pub mod limit_counts;
 mod managed;
 pub mod merge;
 mod outdated_peers;

@@ -1,6 +1,7 @@
 //! The catalog document that is made from the settings file.
 
 use evenkeel_cluster::catalog::schema::{self, UnknownKeys};
+use evenkeel_cluster::catalog::{JsonObject, limit_counts};
 use proptest::prelude::*;
 use proptest::strategy::Strategy;
 use serde_json::{Value, json};
@@ -10,7 +11,8 @@ use super::*;
 /// Returns the catalog document of these settings, after a check that it gives the same catalog.
 fn desired(loaded: &LoadedSettings) -> Value {
     let peer = &loaded.settings.peer;
-    let parsed = schema::read_catalog(&peer.desired, UnknownKeys::Refused).unwrap_or_else(|error| panic!("{error}"));
+    let first = limit_counts::complete_file(&peer.desired, &JsonObject::new());
+    let parsed = schema::read_catalog(&first, UnknownKeys::Refused).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(parsed.catalog, peer.catalog);
     Value::Object((*peer.desired).clone())
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{panic, thread};
 
-use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
+use evenkeel_cluster::catalog::{JsonObject, encode_canonical, limit_counts};
 use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::{ListenerName, PoolName, SharedKind};
@@ -548,7 +548,8 @@ impl SettingsReloader {
         let applied = handles.catalog.applied();
         let cluster_catalog = pending_file.unwrap_or(applied.desired());
         let is_applied = pending_file.is_none() && handles.catalog_file.is_applied(desired);
-        let is_same = is_applied || encode_canonical(cluster_catalog) == encode_canonical(desired);
+        let in_file = limit_counts::complete_file(desired, cluster_catalog);
+        let is_same = is_applied || encode_canonical(cluster_catalog) == encode_canonical(&in_file);
 
         let applies_catalog = true;
         let text = new_settings.peer.text.as_ref();

@@ -3,13 +3,13 @@
 use evenkeel_cluster::catalog::items::{CatalogItems, ItemPlace};
 use evenkeel_cluster::catalog::merge::CatalogMerge;
 use evenkeel_cluster::catalog::{
-    CatalogDiff, Etag, JsonObject, ManagedState, compare_documents, hide_secrets, site_checks,
+    CatalogDiff, Etag, JsonObject, ManagedState, compare_documents, hide_secrets, limit_counts, site_checks,
 };
 use evenkeel_core::settings::{CatalogLevel, DocumentError, DocumentFault, ValueOrigin};
 use serde_json::{Value, json};
 
 use crate::config::catalog_text::{self, TextConflict, TextPlace};
-use crate::config::{LongFormCheck, SitePlaces, limit_counts};
+use crate::config::{LongFormCheck, SitePlaces};
 
 /// The catalog in use, with its text.
 pub(super) struct StoredCatalog<'c> {

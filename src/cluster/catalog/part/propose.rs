@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::super::discovered::Discovered;
 use super::super::json::{Etag, JsonObject};
+use super::super::limit_counts;
 use super::super::outdated_peers::Readers;
 use super::super::read::{CatalogContent, CommittedCatalog};
 use super::super::replicated_value::{CatalogBody, WriteEffect};
@@ -183,7 +184,8 @@ pub(super) async fn propose_first_catalog(
 ) -> ProposalOutcome {
     let encode_body = move || {
         let now_ms = sys::wall_now_ms();
-        let mut first = CatalogBody::first((*desired).clone(), &own_id, now_ms);
+        let desired = limit_counts::complete_file(&desired, &JsonObject::new());
+        let mut first = CatalogBody::first(desired, &own_id, now_ms);
         first.managed.founded_at_ms = target_electors.is_some().then_some(now_ms);
         first.managed.target_electors = target_electors;
         if let Some(text) = text {

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_cluster::catalog::{JsonObject, ResourceKind, list_resources};
 use evenkeel_core::model::Rate;
 use evenkeel_core::settings::{CatalogLevel, DocumentTable, ValueContent};
 use serde_json::Value;
+
+use super::json::JsonObject;
+use super::resource::{ResourceKind, list_resources};
 
 const LIMITS: [&str; 2] = ["rate_limit", "connection_limit"];
 const COUNT: &str = "count";
@@ -16,29 +18,36 @@ const CLUSTER: &str = "cluster";
 
 /// Completes the limits of a catalog that is written, except those that `stored` has without `count` too. `level` is
 /// the one that all peers understand.
-pub(crate) fn complete_catalog(desired: &mut JsonObject, stored: &JsonObject, level: CatalogLevel) {
+pub fn complete_catalog(desired: &mut JsonObject, stored: &JsonObject, level: CatalogLevel) {
     for limit in find_new_limits(list_routes(desired), stored) {
         complete_limit(limit, level);
     }
 }
 
 /// Completes the limits of one route in the same way. `name` is its name.
-pub(crate) fn complete_route(name: &str, route: &mut JsonObject, stored: &JsonObject, level: CatalogLevel) {
+pub fn complete_route(name: &str, route: &mut JsonObject, stored: &JsonObject, level: CatalogLevel) {
     for limit in find_new_limits(vec![(name.to_owned(), route)], stored) {
         complete_limit(limit, level);
     }
 }
 
 /// Writes out what the limits in the catalog of a backup mean, so that they are not taken for new ones.
-#[cfg(feature = "cli")]
-pub(crate) fn keep_meaning(restored: &mut JsonObject, stored: &JsonObject) {
+pub fn keep_meaning(restored: &mut JsonObject, stored: &JsonObject) {
     for limit in find_new_limits(list_routes(restored), stored) {
         limit[COUNT] = "peer".into();
     }
 }
 
-/// Completes the limits of a settings file. It must be usable beside any peer, because a start is never refused.
-pub(super) fn complete_file(root: &mut DocumentTable) {
+/// Returns what the catalog that is `written` in a settings file stands for after `earlier`. It must be usable beside
+/// any peer, because a start is never refused.
+pub fn complete_file(written: &JsonObject, earlier: &JsonObject) -> JsonObject {
+    let mut desired = written.clone();
+    complete_catalog(&mut desired, earlier, CatalogLevel::V0_3);
+    desired
+}
+
+/// Completes the limits of a settings file before its keys are read, as [`complete_file`] does for a new cluster.
+pub fn complete_document(root: &mut DocumentTable) {
     let routes = root.tables_mut("route").into_iter();
     for then in routes.flat_map(|route| route.tables_mut("then")) {
         for key in LIMITS {
