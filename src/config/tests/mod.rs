@@ -349,6 +349,28 @@ fn all_other_shipped_settings_files_are_valid() {
 }
 
 #[test]
+fn no_shipped_catalog_has_a_finding_that_apply_refuses() {
+    let read = |file: &str| std::fs::read_to_string(format!("{}/deploy/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    // The `[api]` above the listeners needs the files of a volume.
+    let from_listeners = |text: &str| text[text.find("[[listener]]").unwrap()..].to_owned();
+    let manifests = read("kubernetes/evenkeel.yaml");
+    let config_map = manifests.split("\n---").find(|part| part.contains("evenkeel.toml: |"));
+
+    // The tests of `evenkeel.toml` and of `examples/` permit no warning at all.
+    for text in [
+        read("debian/evenkeel.toml") + &read("debian/catalog.toml"),
+        read("container/evenkeel.toml"),
+        read("container/nodes.toml"),
+        from_listeners(&read("container/peer.toml")),
+        from_listeners(config_map.unwrap()),
+    ] {
+        let loaded = load_text(&text, &SettingsSources::default()).unwrap_or_else(|error| panic!("{error}"));
+        let hazards = find_hazards(&loaded.settings.peer);
+        assert!(hazards.is_empty(), "{hazards:?}");
+    }
+}
+
+#[test]
 fn each_kind_of_file_may_refer_to_the_other() {
     let listener = r#"
         [[listener]]
