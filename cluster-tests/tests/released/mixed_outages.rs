@@ -1,4 +1,4 @@
-//! Tests that outages are reported beside a peer of the latest release, which publishes no summary of its problems.
+//! Tests that outages are reported beside a peer of the latest release, whichever version leads.
 
 use std::fs;
 use std::time::Duration;
@@ -64,7 +64,7 @@ fn soak_outages_are_reported_beside_a_peer_of_the_latest_release() {
         peers.iter().for_each(Peer::wait_for_first_commit);
         wait_until_healthy(&peers);
         pause(NOTIFIED_AFTER);
-        assert_eq!(notifications(&receiver), [""; 0], "a missing summary is no outage");
+        assert_eq!(notifications(&receiver), [""; 0], "different versions are no outage");
 
         fs::remove_dir(&folder).unwrap();
         wait_until("a new peer to name the site", || {
@@ -76,15 +76,11 @@ fn soak_outages_are_reported_beside_a_peer_of_the_latest_release() {
         wait_until_healthy(&peers);
         pause(NOTIFIED_AFTER);
 
-        // A leader of the release knows only its own conditions.
-        let mut expected = Vec::new();
-        if programs[0] == new {
-            expected.extend(["folder_missing raised", "folder_missing cleared"]);
-        }
+        let expected = ["folder_missing raised", "folder_missing cleared"];
         assert_eq!(notifications(&receiver), expected);
 
         drop(node);
-        receiver.wait("the released condition", |message| {
+        receiver.wait("the outage of the pool", |message| {
             message.body["condition"] == "pool_down"
         });
     }
