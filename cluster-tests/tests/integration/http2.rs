@@ -336,12 +336,12 @@ fn stalled_clients_and_nodes_use_bounded_memory() {
 }
 
 #[test]
-fn trailers_are_forwarded_in_both_directions() {
+fn trailers_are_forwarded_in_both_directions_without_a_buffer() {
     let node = TestNode::start("a");
     let raw = "HTTP/1.1 200 OK\r\nContent-Type: application/grpc\r\nTransfer-Encoding: chunked\r\nTrailer: \
         grpc-status\r\n\r\n5\r\nhello\r\n0\r\ngrpc-status: 0\r\ngrpc-message: fine\r\n\r\n";
     node.set_behavior("/call", Behavior::raw(raw, Then::Keep));
-    let peer = Peer::start(&settings_for(&[&node]));
+    let peer = Peer::start(&settings_for(&[&node]).pool_line("buffer = 0"));
     let client = Http2::connect(peer.listener("web"));
     let request = Request::post("http://test/call")
         .header("te", "trailers")

@@ -152,7 +152,7 @@ fn each_kind_of_body_and_failure_has_the_same_result_in_all_versions() {
             plain(200, 2),
             Some(Some("2000000")),
         ),
-        ("PUT", "/", Body::WithTrailer(5), plain(200, 2), Some(None)),
+        ("PUT", "/", Body::WithTrailer(5), plain(200, 2), Some(Some("5"))),
         (
             "POST",
             "/",
@@ -211,11 +211,7 @@ fn each_kind_of_body_and_failure_has_the_same_result_in_all_versions() {
                     continue;
                 };
                 assert_eq!(seen.body_bytes, data(body).len() as u64, "{case}");
-                assert_eq!(
-                    seen.trailers,
-                    ["x-sum: 7"][..usize::from(matches!(body, Body::WithTrailer(_)))],
-                    "{case}"
-                );
+                assert!(seen.trailers.is_empty(), "{case}: {:?}", seen.trailers);
                 assert!(
                     seen.fields.iter().any(|(name, _)| name == "X-Own-Name"),
                     "{case}: {:?}",

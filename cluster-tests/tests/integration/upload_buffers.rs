@@ -21,6 +21,7 @@ use evenkeel::sys;
 use rustix::process::Signal;
 
 const CHUNKED: &str = "Transfer-Encoding: chunked";
+const SHORT_WAIT: &str = "buffer_wait = '100ms'";
 
 /// An upload of the shared pattern.
 struct Upload {
@@ -62,8 +63,13 @@ impl Upload {
 
     /// Ends the body, and returns the status and the text of the response.
     fn finish(&mut self) -> (u16, String) {
+        self.finish_with("")
+    }
+
+    /// Ends the body with these lines of trailers.
+    fn finish_with(&mut self, trailers: &str) -> (u16, String) {
         if self.is_chunked {
-            let _ = self.client.send("0\r\n\r\n");
+            let _ = self.client.send(format!("0\r\n{trailers}\r\n"));
         }
         let response = self.client.read_response("PUT").expect("a response");
         (response.status, response.text())
@@ -72,8 +78,13 @@ impl Upload {
     /// Ends an upload to `/digest`, and asserts that its node has got every byte.
     #[track_caller]
     fn assert_arrives(&mut self) {
+        self.assert_arrives_with("");
+    }
+
+    #[track_caller]
+    fn assert_arrives_with(&mut self, trailers: &str) {
         let digest = format!("{} {:016x}\n", self.sent, Pattern::shared().digest(self.sent));
-        assert_eq!(self.finish(), (200, digest));
+        assert_eq!(self.finish_with(trailers), (200, digest));
     }
 }
 
@@ -112,6 +123,30 @@ fn a_node_gets_a_large_upload_only_when_it_is_complete_and_with_its_length() {
 }
 
 #[test]
+fn trailers_give_way_to_a_length_unless_the_node_gets_http2_or_a_stream() {
+    let node = TestNode::start("a");
+    let buffering = start_peer(node.address(), "");
+    let streaming = start_peer(node.address(), "buffer = 0");
+    let over_http2 = start_peer(streaming.listener("web"), "http2 = true");
+
+    for (peer, keeps_trailers) in [(&buffering, false), (&streaming, true), (&over_http2, true)] {
+        for bytes in [700, 2_300_000] {
+            node.forget();
+            let mut upload = Upload::begin(peer, "/digest", &format!("{CHUNKED}\r\nTrailer: x-sum"));
+            upload.send(bytes);
+            upload.assert_arrives_with("x-sum: 41\r\n");
+
+            let seen = node.seen().requests.pop_back().expect("the upload");
+            if keeps_trailers {
+                assert_eq!(seen.trailers, ["x-sum: 41"], "{bytes}");
+            } else {
+                assert_eq!((last_length(&node), seen.field("trailer")), (Some(bytes), None));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_node_can_refuse_a_large_upload_with_expect_before_it_is_sent() {
     let node = TestNode::start("a");
     let refusal = Behavior {
@@ -128,37 +163,50 @@ fn a_node_can_refuse_a_large_upload_with_expect_before_it_is_sent() {
 #[test]
 fn the_node_of_a_resumable_upload_gets_the_part_before_an_interruption() {
     let node = TestNode::start("a");
-    let peer = start_peer(node.address(), "");
+    assert_interrupted_uploads_arrive(&start_peer(node.address(), ""), &node);
+}
+
+fn assert_interrupted_uploads_arrive(peer: &Peer, node: &TestNode) {
     for field in ["Upload-Offset: 0", "Content-Range: bytes 0-8999999/9000000"] {
         node.forget();
-        let mut upload = Upload::begin(&peer, "/digest", &format!("{field}\r\nContent-Length: 9000000"));
+        let mut upload = Upload::begin(peer, "/digest", &format!("{field}\r\nContent-Length: 9000000"));
         upload.send(1_700_000);
         drop(upload);
         wait_until("the part at the node", || {
             node.seen().requests.iter().any(|seen| seen.body_bytes == 1_700_000)
         });
     }
+
+    for field in ["Upload-Offset: 1700000", "Content-Range: bytes 1700000-8999999/9000000"] {
+        let mut rest = Upload::begin(peer, "/digest", &format!("{field}\r\nContent-Length: 7300000"));
+        rest.send(7_300_000);
+        rest.assert_arrives();
+    }
 }
 
 #[test]
 fn an_endless_upload_reaches_its_node_and_may_get_a_response_meanwhile() {
     let node = TestNode::start("a");
-    let peer = start_peer(node.address(), "buffer_wait = '100ms'");
+    assert_endless_uploads_arrive(&start_peer(node.address(), SHORT_WAIT), &node);
+}
 
-    let mut upload = Upload::begin(&peer, "/digest", CHUNKED);
+/// The pool of `peer` must have [`SHORT_WAIT`].
+fn assert_endless_uploads_arrive(peer: &Peer, node: &TestNode) {
+    node.forget();
+    let mut upload = Upload::begin(peer, "/digest", CHUNKED);
     upload.send(2_600_000);
     wait_until("the beginning at the node", || {
         node.seen().requests.iter().any(|seen| seen.body_bytes == 2_600_000)
     });
     upload.send(700_000);
     upload.assert_arrives();
-    assert_eq!(last_length(&node), None);
+    assert_eq!(last_length(node), None);
 
-    let mut duplex = Upload::begin(&peer, "/echo", CHUNKED);
+    let mut duplex = Upload::begin(peer, "/echo", CHUNKED);
     duplex.send(40);
-    assert_eq!(duplex.client.head().unwrap().status(), Ok(200));
+    assert_eq!(duplex.client.head().expect("a response").status(), Ok(200));
     duplex.send(60);
-    duplex.client.send("0\r\n\r\n").unwrap();
+    duplex.client.send("0\r\n\r\n").expect("the peer reads the end");
     let mut echo = Vec::new();
     let end = duplex
         .client
@@ -232,6 +280,10 @@ fn gunicorn_gets_whole_uploads_without_a_length_and_a_slow_one_delays_nobody() {
         assert_eq!(upload.finish(), (200, bytes.to_string()));
     }
 
+    let mut with_trailer = Upload::begin(&peer, "/", CHUNKED);
+    with_trailer.send(800);
+    assert_eq!(with_trailer.finish_with("x-sum: 41\r\n"), (200, "800".to_owned()));
+
     for fields in [CHUNKED, "Content-Length: 4000000"] {
         let mut slow = Upload::begin(&peer, "/", fields);
         for _ in 0..5 {
@@ -301,8 +353,9 @@ fn uploads_arrive_whole_or_fail_on_a_small_or_read_only_disk() {
     let [data, repositories] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
     // 16 MiB beside the reserve and its margin.
     let disk = Disk::mount(data.path(), (1_024 + 32) * 1_024);
-    let start = |name: &str, node: SocketAddr| {
-        Peer::start(&Settings::one("web", "http", [node]).with_data_folder(&data.path().join(name)))
+    let start = |name: &str, node: SocketAddr, pool_line: &str| {
+        let settings = Settings::one("web", "http", [node]).pool_line(pool_line);
+        Peer::start(&settings.with_data_folder(&data.path().join(name)))
     };
     let (node, (_app, app), (_git, git)) = (
         TestNode::start("a"),
@@ -316,7 +369,9 @@ fn uploads_arrive_whole_or_fail_on_a_small_or_read_only_disk() {
         if !is_writable {
             disk.remount("ro");
         }
-        let [web, app, git] = nodes.map(|(name, node)| start(name, node));
+        let [web, app, git] = nodes.map(|(name, node)| start(name, node, ""));
+        assert_interrupted_uploads_arrive(&web, &node);
+        assert_endless_uploads_arrive(&start("live", node.address(), SHORT_WAIT), &node);
 
         for (fields, bytes, has_length) in [
             (CHUNKED, 3_000_000, is_writable),

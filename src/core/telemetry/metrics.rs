@@ -288,7 +288,7 @@ metrics! {
         "Connections upgraded (WebSockets).";
     LISTENER_REQUESTS_CHUNKED = Counter "evenkeel_listener_requests_chunked_total" ["listener"]
         "Requests whose body went to an HTTP/1.1 pool in chunks, without a length: it took too long, did not fit \
-            on the disk, or had trailers.";
+            on the disk, or the pool does not buffer.";
     LISTENER_MIRRORS = Counter "evenkeel_listener_mirrors_total" ["listener"]
         "Copies of requests sent to other pools (mirroring).";
     LISTENER_RESPONSES_BUFFERED = Counter "evenkeel_listener_responses_buffered_total" ["listener"]

@@ -144,10 +144,10 @@ impl Pump {
         self.bytes_packed = Some(0);
     }
 
-    /// Makes the pump drop the trailers of the body: one of their fields could replace a field that was already handled
-    /// in the head (RFC 9110 section 6.5.1 allows that).
+    /// Drops the trailers of the body, both those that have arrived and later ones (RFC 9110 section 6.5.1 allows that).
     pub(crate) fn drop_trailers(&mut self) {
         self.drops_trailers = true;
+        self.trailers.clear();
     }
 
     /// Creates a pump that has no message yet.

@@ -86,7 +86,7 @@ pub(super) async fn read_body_ahead(
             Box::pin(ask_for_body(connection)).await?;
         }
         Box::pin(read_body(connection, &pool)).await?;
-        set_length_if_complete(&mut connection.exchange);
+        set_length_if_complete(&mut connection.exchange, &pool);
         connection.exchange.stop_upload(&mut connection.client);
 
         let lacks_length = connection.exchange.request.length == Length::Chunked;
@@ -112,11 +112,21 @@ fn has_body_to_read_ahead(connection: &ClientConnection<'_>) -> bool {
     expects_more_bytes && matches!(exchange.replay, Replay::Whole) && exchange.grpc.is_none()
 }
 
-/// Gives a chunked request a length if its whole body was read and has no trailers. Some applications do not support
-/// chunks, and treat a body without a length as empty.
-fn set_length_if_complete(exchange: &mut Exchange) {
+/// Gives a chunked request a length if its whole body was read. Some applications do not support chunks, and treat a
+/// body without a length as empty.
+fn set_length_if_complete(exchange: &mut Exchange, pool: &Pool) {
     let Exchange { request, upload, .. } = exchange;
-    if request.length == Length::Chunked && upload.is_done() && upload.trailers().is_empty() {
+    if request.length != Length::Chunked || !upload.is_done() {
+        return;
+    }
+
+    // In HTTP/1.1 only chunks can have trailers, and the body matters more. A recipient that removes the chunks may
+    // discard them (RFC 9112 section 7.1.2).
+    if pool.waits_for_body_length() {
+        upload.drop_trailers();
+        request.fields.drop_field(b"trailer");
+    }
+    if upload.trailers().is_empty() {
         request.set_length(upload.bytes_moved());
     }
 }
