@@ -1,8 +1,10 @@
 //! Watches containers for restarts without their engine, by short connections to each.
 //!
 //! While a container restarts, its port refuses connections. So if two connections shortly after each other succeed, it
-//! has not restarted between them. No connection stays open, because a server with a single process would wait for its
-//! request.
+//! has not restarted between them. The program in the container gets none of them ([`sys::test_port`]).
+//!
+//! A port forwarding of the engine may outlive its container. That hides no reuse of the address, because the port
+//! belongs to no other container until the forwarding has closed it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,10 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::NodeKey;
+use evenkeel_core::model::{Host, NodeKey};
 use evenkeel_core::sys;
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -28,9 +28,6 @@ const CONNECTIONS_PER_SECOND_MAX: u32 = 400;
 const LATE_MAX: Duration = Duration::from_millis(350);
 /// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for which a connection stays open. A port forwarding of the engine accepts connections even if no container is
-/// behind it, and closes them at once.
-const OPEN_TIME: Duration = Duration::from_millis(20);
 
 /// Signs of restarts that the connections to a container have shown.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -72,8 +69,6 @@ enum Contact {
     Accepted(Instant),
     /// Nothing accepted connections at the address at this time.
     Refused(Instant),
-    /// The connection was closed at once: by a port forwarding without a container, or by a server that is full.
-    Closed,
     /// This peer could not connect, for a reason of its own or because of the network.
     Unknown,
 }
@@ -162,11 +157,6 @@ impl ConnectionHistory {
                 *last_accepted_at = None;
                 true
             }
-            Contact::Closed => {
-                self.mark_broken();
-                *last_accepted_at = None;
-                true
-            }
             Contact::Unknown => false,
         }
     }
@@ -190,25 +180,20 @@ async fn watch_container(address: SocketAddr, history: &Mutex<ConnectionHistory>
     }
 }
 
-/// Opens a connection for a moment.
 async fn check_connection(address: SocketAddr) -> Contact {
-    let mut stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(Ok(stream)) => stream,
+    let host = Host::Ip(address.ip());
+    match timeout(CONNECT_TIMEOUT, sys::test_port(&host, address)).await {
+        Ok(Ok(())) => Contact::Accepted(sys::now()),
         Ok(Err(error)) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
-            return Contact::Refused(sys::now());
+            Contact::Refused(sys::now())
         }
-        _ => return Contact::Unknown,
-    };
-    let accepted = sys::now();
-    match timeout(OPEN_TIME, stream.read(&mut [0; 1])).await {
-        Ok(Ok(0) | Err(_)) if sys::now().saturating_duration_since(accepted) < OPEN_TIME => Contact::Closed,
-        _ => Contact::Accepted(accepted),
+        _ => Contact::Unknown,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use std::net::TcpListener;
 
     use super::*;
 
@@ -241,12 +226,7 @@ mod tests {
         );
         assert_eq!(apply(Contact::Refused(start + 2_000 * MS)), (true, None));
         assert_eq!(apply(accepted(9_000)), (false, Some(start + 9_000 * MS)));
-        assert!(history.record_contact(Contact::Closed, &mut last, pause_max));
-        assert_eq!(
-            history.refused_at,
-            Some(start + 2_000 * MS),
-            "a full server is still there"
-        );
+        assert_eq!(history.refused_at, Some(start + 2_000 * MS));
     }
 
     #[test]
@@ -259,31 +239,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_restart_is_noticed_and_no_connection_stays_open() {
+    async fn a_restart_is_noticed_and_the_program_gets_no_connection() {
         let node = NodeKey::from_bytes([1; 6]);
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
         let mut watch = RestartWatch::default();
         assert_eq!(watch.take_history(node), ConnectionHistory::default());
         watch.set_nodes(&[(node, address)].into());
-        for _ in 0..3 {
-            let (mut connection, _) = listener.accept().await.unwrap();
-            assert_eq!(
-                connection.read(&mut [0; 1]).await.unwrap(),
-                0,
-                "the peer closes the connection"
-            );
+        while watch.take_history(node).unbroken_since.is_none() {
+            sleep(10 * MS).await;
         }
-        assert!(watch.take_history(node).unbroken_since.is_some());
+        assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 
         drop(listener);
-        while watch.take_history(node).unbroken_since.is_some() {
+        while watch.take_history(node).refused_at.is_none() {
             watch.wait_for_possible_restart().await;
-        }
-        // A port forwarding accepts connections, although no container is behind it.
-        let forwarding = TcpListener::bind(address).await.unwrap();
-        for _ in 0..2 {
-            drop(forwarding.accept().await.unwrap());
         }
         assert_eq!(watch.take_history(node).unbroken_since, None);
         watch.set_nodes(&BTreeMap::new());

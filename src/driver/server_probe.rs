@@ -92,7 +92,7 @@ impl ServerProber {
             return Ok(ProbeOutcome::NotPermitted(reason));
         }
 
-        http_client::connect_to_any(permitted, port).await?;
+        http_client::test_port_of_any(permitted, port).await?;
         Ok(ProbeOutcome::Connected)
     }
 }
@@ -100,5 +100,25 @@ impl ServerProber {
 impl fmt::Debug for ServerProber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServerProber").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_program_at_a_probed_server_gets_no_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+
+        let prober = ServerProber::new(NameResolver::from_system_files());
+        let outcome = prober.connect(&Host::Ip(address.ip()), address.port()).await;
+        assert!(matches!(outcome, Ok(ProbeOutcome::Connected)));
+        assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 }

@@ -111,7 +111,8 @@ async fn is_other_process(address: SocketAddr) -> bool {
         .unwrap_or(false)
 }
 
-/// Returns true if a connection is accepted, and is not closed at once.
+/// Returns true if a connection is accepted, and is not closed at once. [`sys::test_port`] cannot tell a container from
+/// the proxy of its published port. The search ends with the first response, so a server sees only few such connections.
 async fn responds(address: SocketAddr) -> bool {
     let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else {
         return false;

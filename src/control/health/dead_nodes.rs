@@ -145,7 +145,7 @@ async fn responds(node: &NodeView) -> bool {
     }
 
     for address in &node.addresses {
-        let connecting = sys::connect_to_node(&node.settings().address.host, *address);
+        let connecting = sys::test_port(&node.settings().address.host, *address);
         let Ok(connect_result) = timeout(CONNECT_TIMEOUT, connecting).await else {
             continue;
         };

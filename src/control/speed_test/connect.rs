@@ -12,7 +12,7 @@ use evenkeel_core::http_client::BoxedStream;
 use evenkeel_core::http_client::tunnel::{
     TunnelRefusal, authenticate_socks5, basic_credentials, connect_socks5, open_http_tunnel, socks,
 };
-use evenkeel_core::model::ProxyLogin;
+use evenkeel_core::model::{Host, ProxyLogin};
 use evenkeel_core::sys;
 use evenkeel_core::tls::ClientHandshakeError;
 use rustls::ClientConfig;
@@ -78,6 +78,15 @@ impl TestConnection {
     pub(super) fn proxy_refused_tunnel(&self) -> bool {
         self.refused.is_some()
     }
+}
+
+/// Returns the time of a direct connection, which the program at the target never gets. A database would count it as a
+/// failed login.
+pub(super) async fn time_port_test(target: SocketAddr, deadline: Instant) -> Result<Duration, TestConnectError> {
+    let host = Host::Ip(target.ip());
+    let began = sys::now();
+    with_deadline(deadline, TestConnectError::Target, sys::test_port(&host, target)).await?;
+    Ok(sys::now().saturating_duration_since(began))
 }
 
 impl ConnectionPath {

@@ -9,7 +9,8 @@ pub mod tunnel;
 mod url;
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -25,7 +26,7 @@ use tokio::time::timeout;
 
 use crate::model::Host;
 use crate::model::bounds::HEAD_FIELDS_MAX;
-use crate::sys::NameResolver;
+use crate::sys::{self, NameResolver};
 
 pub use download::{download, request_url};
 pub use url::{SecretUrl, SecretUrlError, complete_url};
@@ -81,6 +82,21 @@ pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, H
 
 /// Connects to the first of these addresses that accepts a connection, like [`connect`].
 pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStream, HostConnectError> {
+    try_addresses(addresses, |ip| TcpStream::connect((ip, port))).await
+}
+
+/// Tests whether any of these addresses accepts connections, like [`sys::test_port`].
+pub async fn test_port_of_any(addresses: Vec<IpAddr>, port: u16) -> Result<(), HostConnectError> {
+    let test = |ip| async move { sys::test_port(&Host::Ip(ip), SocketAddr::new(ip, port)).await };
+    try_addresses(addresses, test).await
+}
+
+/// Returns the result of the first address for which `connect` succeeds.
+async fn try_addresses<T, F>(addresses: Vec<IpAddr>, connect: impl Fn(IpAddr) -> F) -> Result<T, HostConnectError>
+where
+    T: Send + 'static,
+    F: Future<Output = io::Result<T>> + Send + 'static,
+{
     let mut last_error = HostConnectError {
         ip: None,
         reason: "the host name has no IP address".to_owned(),
@@ -90,7 +106,13 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
 
     loop {
         if let Some(ip) = untried.next() {
-            connecting.spawn(connect_to_ip(ip, port));
+            let attempt = connect(ip);
+            connecting.spawn(async move {
+                attempt.await.map_err(|error| HostConnectError {
+                    ip: Some(ip),
+                    reason: error.to_string(),
+                })
+            });
         }
 
         let next_to_finish = connecting.join_next();
@@ -111,17 +133,10 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
         // An attempt whose task has panicked has no result.
         let Ok(attempt) = joined else { continue };
         match attempt {
-            Ok(stream) => return Ok(stream),
+            Ok(connected) => return Ok(connected),
             Err(error) => last_error = error,
         }
     }
-}
-
-async fn connect_to_ip(ip: IpAddr, port: u16) -> Result<TcpStream, HostConnectError> {
-    TcpStream::connect((ip, port)).await.map_err(|error| HostConnectError {
-        ip: Some(ip),
-        reason: error.to_string(),
-    })
 }
 
 /// Prepares a stream for HTTP/1.1. The returned connection makes progress only while it is polled. `buffer_bytes_max`
@@ -235,7 +250,6 @@ pub fn percent_encode(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
     use std::sync::{Arc, Mutex};
 
     use evenkeel_testing::start_name_server;

@@ -148,6 +148,10 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
 /// A reset takes the place of the last packet of the handshake. Programs count connections that end before a login:
 /// MySQL and MariaDB refuse all clients of an address after 100 of them.
 pub async fn test_port(host: &Host, address: SocketAddr) -> io::Result<()> {
+    if simulated::<ClosedPorts>().is_some() {
+        return Err(rustix::io::Errno::CONNREFUSED.into());
+    }
+
     let stream = connect_with_delayed_ack(host, address).await?;
     // If this fails, the port is still open, and the connection ends in the usual way.
     let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::context::NodeTestContext;
 use super::targets::ResolvedTargets;
 use super::{NodeTestPlan, NodeTestResults, connection_path};
-use crate::speed_test::connect::{ConnectionPath, TestConnectError};
+use crate::speed_test::connect::{ConnectionPath, TestConnectError, time_port_test};
 use crate::speed_test::statistics::to_ms;
 use crate::speed_test::transfer::{TransferRequest, measure_request};
 
@@ -175,15 +175,7 @@ async fn measure_latency(
     let mut latencies = Vec::new();
     let mut last_error = TestConnectError::Target("not tested before the timeout".to_owned());
     for _ in 0..TRIES {
-        let attempt = match path.open_connection(target, deadline).await {
-            Ok(opened) if opened.proxy_refused_tunnel() => match fallback_request {
-                Some(request) => measure_request(opened, request, deadline).await,
-                None => Ok(opened.latency),
-            },
-            Ok(opened) => Ok(opened.latency),
-            Err(error) => Err(error),
-        };
-        match attempt {
+        match measure_once(path, target, fallback_request, deadline).await {
             Ok(latency) => latencies.push(latency),
             Err(error) => last_error = error,
         }
@@ -192,4 +184,40 @@ async fn measure_latency(
         }
     }
     latencies.into_iter().min().ok_or(last_error)
+}
+
+async fn measure_once(
+    path: &ConnectionPath,
+    target: SocketAddr,
+    fallback_request: Option<&TransferRequest>,
+    deadline: Instant,
+) -> Result<Duration, TestConnectError> {
+    if matches!(path, ConnectionPath::Straight) {
+        return time_port_test(target, deadline).await;
+    }
+
+    let opened = path.open_connection(target, deadline).await?;
+    match fallback_request {
+        Some(request) if opened.proxy_refused_tunnel() => measure_request(opened, request, deadline).await,
+        _ => Ok(opened.latency),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_program_of_a_node_gets_no_connection_for_its_latency() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (target, deadline) = (listener.local_addr().unwrap(), sys::now() + ENDPOINT_LIMIT);
+
+        let latency = measure_latency(&ConnectionPath::Straight, target, None, deadline).await;
+        assert!(latency.is_ok(), "{latency:?}");
+        assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    }
 }
