@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::plan::RestorePlan;
+use super::runtime_plan::{describe_runtime_state, missing_runtime_state};
 use super::{Backup, BackupResponse, GetBackup, RestoreEntries, file};
 use crate::api::catalog::{CatalogRequest, DiffCatalog, DiffResponse, GetCatalog, PutCatalog};
 use crate::api::client::{CliError, RequestArgs, confirm, format_count, format_warnings, report_progress, secret_file};
@@ -28,8 +29,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Run it with sudo on a machine that has listeners. The file has private keys, password hashes, and the shared \
-settings with their secrets. It has no static files, own settings of machines, tokens, votes, history, drains or \
-moves of nodes.")]
+settings with their secrets. It has no static files, own settings of machines, tokens, votes or history.")]
 pub(crate) struct BackupArgs {
     /// The new file, which only its owner can read; - for standard output
     file: PathBuf,
@@ -198,8 +198,8 @@ fn describe_files(heading: &str, files: &[String]) -> String {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Run it with sudo on a machine that has listeners. It replaces the catalog with its shared settings, and adds \
-users, certificates and bans. Newer certificates and other users stay. Then it names the machines that lack \
-something for the shared settings. It can be run again.")]
+users, certificates, bans, drains and moves of nodes. Newer certificates, newer moves and other users stay. Then \
+it names the machines that lack something for the shared settings. It can be run again.")]
 pub(crate) struct RestoreArgs {
     /// A file of `evenkeel backup`; - for standard input
     file: PathBuf,
@@ -227,12 +227,20 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let DiffResponse {
         difference, warnings, ..
     } = compared;
-    let mut body = CatalogRequest::new(backup.catalog.clone()).with_text(backup.source_text.clone());
+    let runtime_state = missing_runtime_state(&backup, &cluster_state, sys::wall_now_ms());
+    let runtime_lines = describe_runtime_state(&runtime_state);
+    let mut body = CatalogRequest::new(backup.catalog.clone());
     body.restore = has_new_hazards;
-    let put_catalog = PutCatalog { body };
+    // A peer of 0.3 would reject the key.
+    if !runtime_state.is_empty() && cluster_state.runtime_state.is_some() {
+        body.runtime_state = Some(Box::new(runtime_state.clone()));
+    }
+    let put_catalog = PutCatalog {
+        body: body.with_text(backup.source_text.clone()),
+    };
 
     let changes_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
-    let changes_catalog = changes_text || !difference.is_empty();
+    let changes_catalog = changes_text || !difference.is_empty() || !runtime_state.is_empty();
     let text_line = if changes_text {
         "~ the text of the catalog\n"
     } else {
@@ -240,12 +248,15 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     };
     let plan = RestorePlan::new(&backup, &cluster_state, sys::wall_now_ms());
     let preview = format!(
-        "{difference}{text_line}{}{}",
+        "{difference}{text_line}{runtime_lines}{}{}",
         plan.describe(),
         format_warnings(&warnings)
     );
 
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
+    if !runtime_state.is_empty() {
+        result["runtime_state"] = json!(runtime_state);
+    }
     if !changes_catalog && plan.is_empty() {
         let survey = PeerSurvey::status(api, &backup.catalog, true).await;
         let text = preview + "No changes: the cluster has all of it\n" + &survey.add_to(&mut result, "peers");
@@ -262,7 +273,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let mut unprinted_warnings = String::new();
     if loses_nothing {
         // The difference would be the whole catalog, which says little.
-        print_preview(request, &format!("+ the catalog\n{}", plan.describe()))?;
+        print_preview(request, &format!("+ the catalog\n{runtime_lines}{}", plan.describe()))?;
         unprinted_warnings = format_warnings(&warnings);
     } else {
         print_preview(request, &preview)?;
@@ -276,6 +287,9 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     write_entries(request, &plan).await?;
     if changes_catalog {
         result["written"] = write_catalog(request, &put_catalog, current_catalog.etag).await?;
+    }
+    if !runtime_state.is_empty() && result["written"]["applied"] == true {
+        warn_of_unrestored_state(request, &backup).await?;
     }
     result["changed"] = true.into();
 
@@ -311,6 +325,23 @@ async fn write_catalog(request: &RequestArgs, catalog: &PutCatalog, etag: Option
         }
     }
     Ok(receipt)
+}
+
+/// Names the moves and drains that the cluster still lacks, because a leader of 0.3 ignores them.
+async fn warn_of_unrestored_state(request: &RequestArgs, backup: &Backup) -> Result<(), CliError> {
+    let response: BackupResponse = request
+        .api
+        .call_at_command_socket(&GetBackup {})
+        .await?
+        .read_verbatim()?;
+    let missing = missing_runtime_state(backup, &response.backup, sys::wall_now_ms());
+    if !missing.is_empty() {
+        report_progress(format_args!(
+            "warning: The cluster has not taken these entries. Upgrade all peers, and run the command again:\n{}",
+            describe_runtime_state(&missing).trim_end()
+        ));
+    }
+    Ok(())
 }
 
 /// Prints the result of a restore, with the files and settings that machines still lack.

@@ -1,6 +1,7 @@
 //! Backups: what all peers share, without votes, history and tokens. The operations work only at the command socket.
 //!
-//! `file.rs` has the format, `plan.rs` decides what a cluster lacks, and `command.rs` has `backup` and `restore`.
+//! `file.rs` has the format, `plan.rs` and `runtime_plan.rs` decide what a cluster lacks, and `command.rs` has `backup`
+//! and `restore`.
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
@@ -8,11 +9,15 @@ pub(crate) mod command;
 mod file;
 #[cfg(feature = "cli")]
 mod plan;
+#[cfg(feature = "cli")]
+mod runtime_plan;
 
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use evenkeel_cluster::catalog::{Author, CatalogChange, CatalogWriteError, JsonObject};
+use evenkeel_cluster::catalog::{
+    Author, CatalogChange, CatalogWriteError, JsonObject, ManagedState, SavedRuntimeState,
+};
 use evenkeel_cluster::shared_entries::{BOUND_NAME_PREFIX, EntryChange, EntryScope, USER_PREFIX};
 use evenkeel_control::certificates::is_lasting_entry;
 use evenkeel_core::model::{Cidr, PeerId, RegionName};
@@ -43,6 +48,13 @@ struct Backup {
     /// The regions that `evenkeel join` has made private.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     private_regions: Vec<RegionName>,
+    /// The id of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<String>,
+    /// Moves, drains and other changes on top of the catalog. A peer of 0.3 neither saves nor restores them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<JsonObject>")]
+    runtime_state: Option<SavedRuntimeState>,
     /// Users, certificates and their accounts. A removed user has an empty value.
     secrets: Vec<BackupSecret>,
     bans: Vec<BackupBan>,
@@ -133,6 +145,8 @@ impl Operation for GetBackup {
             catalog: JsonObject::clone(state.applied.desired()),
             source_text,
             private_regions: state.applied.regions_made_private(),
+            cluster: state.election.cluster.map(|id| id.to_string()),
+            runtime_state: Some(state.applied.managed().map(ManagedState::save).unwrap_or_default()),
             secrets: secrets.collect(),
             bans: bans.collect(),
         };

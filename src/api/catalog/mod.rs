@@ -36,7 +36,8 @@ use std::sync::Arc;
 use evenkeel_cluster::catalog::schema::is_about_filled_pool;
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, CatalogWriteError, Etag,
-    JsonObject, ManagedState, WriteReceipt, common_level, compare_documents, encode_canonical, limit_counts,
+    JsonObject, ManagedState, SavedRuntimeState, WriteReceipt, common_level, compare_documents, encode_canonical,
+    limit_counts,
 };
 use evenkeel_control::problems::PeerSetups;
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
@@ -196,6 +197,10 @@ pub(crate) struct CatalogRequest {
     /// True if `desired` comes from a backup. What needs a decision, such as a second way, is then not refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) restore: bool,
+    /// The moves and drains that `evenkeel restore` adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub(crate) runtime_state: Option<Box<SavedRuntimeState>>,
     #[serde(flatten)]
     #[schemars(skip)]
     other: JsonObject,
@@ -208,6 +213,7 @@ impl CatalogRequest {
             source_text: None,
             source_too_large: false,
             restore: false,
+            runtime_state: None,
             other: JsonObject::new(),
         }
     }
@@ -263,11 +269,15 @@ impl Operation for PutCatalog {
     async fn run(mut self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let text = self.body.take_text().await?;
         let is_restore = self.body.restore;
+        let runtime_state = self.body.runtime_state.take();
         let desired = self.body.into_desired(&call.handles)?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
 
-        let headers = call.write_headers()?.restoring(is_restore);
+        let headers = call
+            .write_headers()?
+            .restoring(is_restore)
+            .with_runtime_state(runtime_state);
         replace_catalog(call, headers, CatalogChange::Apply { desired }, text).await
     }
 }

@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use evenkeel_cluster::catalog::{
     self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, EditCondition, Etag,
-    JsonError, JsonObject, PutMode, ResourceKind, TextChange, TextHash, WriteReceipt,
+    JsonError, JsonObject, PutMode, ResourceKind, SavedRuntimeState, TextChange, TextHash, WriteReceipt,
 };
 use evenkeel_cluster::election::IdempotencyId;
 use evenkeel_core::model::Revision;
@@ -57,6 +57,7 @@ pub(crate) struct WriteHeaders {
     edit: Option<EditCondition>,
     /// True if the write restores a backup, which is never refused for its hazards.
     is_restore: bool,
+    restored: Option<Box<SavedRuntimeState>>,
 }
 
 impl WriteHeaders {
@@ -106,6 +107,7 @@ impl WriteHeaders {
             text: TextChange::Keep,
             edit: None,
             is_restore: false,
+            restored: None,
         })
     }
 
@@ -194,6 +196,7 @@ impl WriteHeaders {
             text: self.text.clone(),
             edit: self.edit,
             is_restore: self.is_restore,
+            restored: self.restored.clone(),
         }
     }
 
@@ -205,6 +208,11 @@ impl WriteHeaders {
     /// Says whether the write restores a backup.
     pub(crate) fn restoring(self, is_restore: bool) -> Self {
         Self { is_restore, ..self }
+    }
+
+    /// Makes the write add the moves and drains of a backup.
+    pub(crate) fn with_runtime_state(self, restored: Option<Box<SavedRuntimeState>>) -> Self {
+        Self { restored, ..self }
     }
 
     /// Makes the write an edit, which fails if the catalog has another text than `stored` by now.
@@ -242,6 +250,7 @@ impl WriteHeaders {
             sees_secrets,
             mode,
             is_restore,
+            restored,
             ..
         } = self;
         let changes_desired_state = change.is_of_desired();
@@ -264,6 +273,7 @@ impl WriteHeaders {
             change,
             text,
             edit,
+            restored,
             if_match,
             id,
             by,

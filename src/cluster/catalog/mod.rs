@@ -74,8 +74,9 @@ pub use json::{Etag, EtagError, JsonError, JsonObject, encode_canonical, parse_o
 pub use managed::{
     AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, Evacuation, FailedMove, ManagedAlert,
     ManagedAlerts, ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer,
-    NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures,
-    ServerSnapshot, ServerUsers, ShiftChange, SilenceChange, StartedNode, StrategySwitch, find_unclear_spares,
+    NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, SavedDrain, SavedRuntimeState,
+    ScalingResults, ServerFailures, ServerSnapshot, ServerUsers, ShiftChange, SilenceChange, StartedNode,
+    StrategySwitch, find_unclear_spares,
 };
 pub use outdated_peers::common_level;
 pub use part::{CatalogSetup, UpcomingCatalog};

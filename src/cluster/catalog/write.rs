@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::json::{Etag, JsonObject};
 use super::managed::{
-    AlertChange, ContainerAddressChange, DrillChange, NodeContainer, PlanChange, ShiftChange, SilenceChange,
+    AlertChange, ContainerAddressChange, DrillChange, NodeContainer, PlanChange, SavedRuntimeState, ShiftChange,
+    SilenceChange,
 };
 use super::resource::{PutMode, ResourceKind, ResourceName};
 use super::text::{EditCondition, TextChange};
@@ -226,6 +227,10 @@ pub struct CatalogWrite {
     /// Set if the write is an edit of the stored text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub edit: Option<EditCondition>,
+    /// Moves and drains from a backup. They are committed together with the change, so that no request goes to an
+    /// outdated address in between.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Box<SavedRuntimeState>>,
     /// Expected ETag of the catalog, or of the single resource that the change is about. The write fails if it is
     /// different.
     #[serde(default)]

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
+use cluster_tests::wait::wait_until;
 use tempfile::TempDir;
 
 use super::{PORTS, get, output, run};
@@ -144,4 +145,61 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
             "{line}"
         );
     }
+}
+
+#[test]
+fn a_restored_cluster_sends_requests_where_the_saved_one_did() {
+    let [left, spare, drained] = ["left", "spare", "drained"].map(TestNode::start);
+    let (left_at, spare_at, drained_at) = (left.address(), spare.address(), drained.address());
+    let catalog = format!(
+        r"
+        [[server]]
+        id = 'host-a'
+        region = 'eu'
+        address = '{left_at}'
+
+        [[server]]
+        id = 'host-b'
+        region = 'eu'
+        address = '{spare_at}'
+
+        [[pool]]
+        name = 'app'
+        failover = {{ driver = 'static' }}
+        node = [
+          {{ id = 'app-1', address = '{left_at}', region = 'eu', server = 'host-a' }},
+          {{ id = 'app-2', address = '{drained_at}', region = 'eu' }},
+        ]
+
+        [[route]]
+        name = 'all'
+        then.pool = 'app'
+        "
+    );
+    let old = Machine::start(&format!("{PORTS}{catalog}"));
+    let assert_only_spare_responds = |machine: &Machine| {
+        for _ in 0..12 {
+            assert_eq!(get(machine.0.listener("web"), "app.test", "").text(), "spare\n");
+        }
+    };
+    output(&old.0, "failover move app-1 --to host-b");
+    output(&old.0, "drain app-2");
+    wait_until("the move", || {
+        old.0.json("/api/v1/nodes/app-1")["address"] == spare_at.to_string()
+    });
+    let file = old.1.path().join("backup").display().to_string();
+    assert!(old.sudo(&format!("backup {file}")).status.success());
+
+    // The second machine has the catalog already, from its saved settings.
+    for settings in [String::new(), catalog] {
+        let new = Machine::start(&format!("catalog.follow_file = false\n{PORTS}{settings}"));
+        let CommandOutput { out, err, .. } = new.sudo(&format!("restore {file} --yes"));
+        let expected = format!("+ move of node app-1 to {spare_at}\n+ drain of node app-2\n");
+        assert!(out.contains(&expected) && !err.contains("warning"), "{out}{err}");
+        assert_only_spare_responds(&new);
+        assert!(new.sudo(&format!("restore {file}")).out.contains("No changes"));
+    }
+
+    output(&old.0, "undrain app-2");
+    assert!(old.sudo(&format!("restore {file}")).out.contains("No changes"));
 }

@@ -91,6 +91,7 @@ impl CatalogHandle {
             change,
             text: TextChange::Keep,
             edit: None,
+            restored: None,
             sudo_user: None,
             if_match: None,
             id: IdempotencyId::random(&mut Rng::new()),

@@ -187,6 +187,7 @@ mod tests {
             change: CatalogChange::Alert(vec![change]),
             text: Default::default(),
             edit: None,
+            restored: None,
             sudo_user: None,
             if_match: None,
             id: "id-1".parse().unwrap(),

@@ -219,7 +219,7 @@ impl Plan {
     }
 
     /// Returns true if requests already go to the new address of the moved node.
-    fn uses_new_address(&self) -> bool {
+    pub(super) fn uses_new_address(&self) -> bool {
         match self.step {
             // The node was up at its new address before the executor stopped responding.
             PlanStep::Abandoned => self.last_active_step() == Some(PlanStep::Finish),

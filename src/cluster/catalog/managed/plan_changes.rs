@@ -108,7 +108,11 @@ impl ManagedState {
         let id = PlanId::of_revision(revision);
         let mut plan = plan.clone();
         if plan.kind == PlanKind::Start {
-            plan.node = new_node_id(&plan.pool, id);
+            plan.node = new_node_id(&plan.pool, id, "");
+            // A node from a backup is named after a plan of another cluster, which may have had the same ID.
+            if self.started.contains_key(&plan.node) {
+                plan.node = new_node_id(&plan.pool, id, "b");
+            }
         } else {
             self.check_no_plan_for(&plan.node)?;
 
@@ -177,7 +181,7 @@ impl ManagedState {
         true
     }
 
-    fn record_move(&mut self, id: PlanId, plan: &Plan, server: Option<ServerId>) {
+    pub(super) fn record_move(&mut self, id: PlanId, plan: &Plan, server: Option<ServerId>) {
         let Some(written) = &plan.written else { return };
         let Some(address) = &plan.address else { return };
 
@@ -283,12 +287,12 @@ fn find_desired_placement(id: &NodeId, catalog: &Catalog) -> Result<DesiredPlace
 }
 
 /// Returns the ID for a node that a plan starts.
-fn new_node_id(pool: &PoolName, id: PlanId) -> NodeId {
+fn new_node_id(pool: &PoolName, id: PlanId, suffix: &str) -> NodeId {
     /// Maximum length of the pool's name in the ID, so that the ID is valid even with the longest plan number.
     const POOL_BYTES_MAX: usize = 40;
     let pool: String = pool.as_str().chars().take(POOL_BYTES_MAX).collect();
-    // Cannot fail: both parts contain only characters that are allowed in a name, and their length is limited.
-    format!("{pool}-{id}")
+    // Cannot fail: all parts contain only characters that are allowed in a name, and their length is limited.
+    format!("{pool}-{id}{suffix}")
         .parse()
         .expect("a part of a name and the id of a plan are a name")
 }

@@ -127,6 +127,7 @@ mod tests {
                 change,
                 text: Default::default(),
                 edit: None,
+                restored: None,
                 sudo_user: None,
                 if_match: None,
                 id,

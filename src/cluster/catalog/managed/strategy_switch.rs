@@ -90,6 +90,7 @@ mod tests {
             change: CatalogChange::Alert(vec![change.clone()]),
             text: Default::default(),
             edit: None,
+            restored: None,
             sudo_user: None,
             if_match: None,
             id: "id-1".parse().unwrap(),

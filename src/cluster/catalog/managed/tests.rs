@@ -163,6 +163,7 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
         change: CatalogChange::Plan(change.clone()),
         text: Default::default(),
         edit: None,
+        restored: None,
         sudo_user: None,
         if_match: None,
         id: "id-1".parse().unwrap(),

@@ -24,6 +24,7 @@ fn released_catalogs_and_writes_keep_their_keys() {
         change: CatalogChange::Shift(shift),
         text: Default::default(),
         edit: None,
+        restored: None,
         sudo_user: None,
         if_match: None,
         id: "key-1".parse().unwrap(),

@@ -241,6 +241,11 @@ impl CatalogBody {
         let mut catalog = discovered.add_to(&catalog, None).unwrap_or(catalog);
         warnings.retain(|warning| !schema::is_about_filled_pool(warning, &catalog));
         managed.prune(&catalog);
+        // Only now, because a move that the restored catalog has just ended must give way to that of the backup.
+        if let Some(saved) = &write.restored {
+            managed.restore(saved, revision, write);
+            managed.prune(&catalog);
+        }
         managed.add_started_nodes(&mut catalog);
         apply_managed_change(&mut managed, write, revision, &catalog)?;
 

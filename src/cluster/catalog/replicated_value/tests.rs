@@ -23,6 +23,7 @@ pub(super) fn write(change: CatalogChange) -> CatalogWrite {
         change,
         text: Default::default(),
         edit: None,
+        restored: None,
         sudo_user: None,
         if_match: None,
         id: "id-1".parse().unwrap(),

@@ -582,6 +582,7 @@ impl World {
             change,
             text: Default::default(),
             edit: None,
+            restored: None,
             sudo_user: None,
             if_match: None,
             id: IdempotencyId::random(&mut Rng::from_seed(self.revision)),
