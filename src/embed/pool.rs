@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use evenkeel_core::balance::hash::hash_bytes;
-use evenkeel_core::model::{IdError, NodeAddress, NodeId, PoolName, RegionName};
+use evenkeel_core::model::{IdError, ListenerRole, NodeAddress, NodeId, PoolName, RegionName};
 use evenkeel_core::telemetry::events::SkippedError;
 use evenkeel_core::view::{NodeView, ViewCell};
 use evenkeel_proxy::call::{CallError, CallTarget, Node, PoolService};
@@ -80,6 +80,7 @@ impl Peer {
             caller: Arc::clone(&self.caller),
             pool,
             session: None,
+            role: ListenerRole::Writer,
         };
         Pool {
             target,
@@ -94,6 +95,8 @@ impl Pool {
     /// `queue_timeout` of the pool, by default 5 s. A node that has failed is picked only after a second without a
     /// better one, so a loop that tries again needs no pause. A node in a private region counts as none until this peer
     /// has a path to it.
+    ///
+    /// In a pool with a `postgres` check, the node is the primary. [`for_reads`](Self::for_reads) picks replicas.
     ///
     /// # Errors
     ///
@@ -163,6 +166,25 @@ impl Pool {
     pub fn session(&self, key: impl AsRef<[u8]>) -> Self {
         let mut pool = self.clone();
         pool.target.session = Some(hash_bytes(key.as_ref()));
+        pool
+    }
+
+    /// Returns the pool for a PostgreSQL client that only reads. [`pick`](Self::pick) then returns a replica that does
+    /// not lag, or else the primary. This changes nothing for a pool without a `postgres` check.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(peer: &evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let replica = peer.pool("db").for_reads().pick().await?;
+    /// println!("Reports run on {}", replica.id());
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn for_reads(&self) -> Self {
+        let mut pool = self.clone();
+        pool.target.role = ListenerRole::Reader;
         pool
     }
 

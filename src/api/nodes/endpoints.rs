@@ -1,8 +1,9 @@
 //! The best nodes for a client that connects to them directly.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName};
+use evenkeel_core::model::{ListenerRole, NodeAddress, NodeId, PeerId, PoolName, RegionName};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,12 +17,26 @@ use crate::api::operation::{
 /// Number of endpoints in the response if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 10;
 
-/// Returns true if a pool has no healthy nodes except backups.
-fn uses_backups(pool: &PoolView) -> bool {
-    !pool
-        .nodes
-        .iter()
-        .any(|node| node.is_usable() && !node.settings().backup)
+/// The PostgreSQL servers that a client needs.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[serde(rename_all = "snake_case")]
+enum ClientRole {
+    Writer,
+    Reader,
+}
+
+/// Returns whether a client with this role may connect to a node.
+fn is_offered(pool: &PoolView, node: &NodeView, role: ListenerRole) -> bool {
+    if !node.is_usable() {
+        return false;
+    }
+    if pool.has_roles() {
+        return pool.is_first_choice(node, role);
+    }
+
+    let is_usable_main_node = |node: &Arc<NodeView>| node.is_usable() && !node.settings().backup;
+    !node.settings().backup || !pool.nodes.iter().any(is_usable_main_node)
 }
 
 /// Usable nodes, those in the region of the client first, and in each region by health score.
@@ -56,6 +71,9 @@ pub(crate) struct ListEndpoints {
     /// Only this pool.
     #[cfg_attr(feature = "cli", arg(long))]
     pool: Option<NameText>,
+    /// For pools with a postgres check: writer lists the primary, and reader the replicas. Default: writer.
+    #[cfg_attr(feature = "cli", arg(long))]
+    role: Option<ClientRole>,
     /// Maximum number of items. Default: 10.
     #[cfg_attr(feature = "cli", arg(skip))]
     #[schemars(range(min = 1, max = 100))]
@@ -79,7 +97,13 @@ impl Operation for ListEndpoints {
         let client_region = from.and_then(|from| call.handles.explainer.region_of(from));
         let client_region = client_region.as_ref().unwrap_or(view.regions().own());
 
-        let candidates = ranked_candidates(&view, pool.as_ref(), client_region);
+        let role = match self.role {
+            // A client that does not say what it does may write.
+            None | Some(ClientRole::Writer) => ListenerRole::Writer,
+            Some(ClientRole::Reader) => ListenerRole::Reader,
+        };
+
+        let candidates = ranked_candidates(&view, pool.as_ref(), client_region, role);
         let items = candidates.into_iter().take(self.limit.unwrap_or(LIMIT_DEFAULT)).map(
             |EndpointCandidate { region, pool, node, .. }| EndpointResponse {
                 id: node.settings().id.clone(),
@@ -116,6 +140,7 @@ fn ranked_candidates<'v>(
     view: &'v View,
     only_pool: Option<&PoolName>,
     client_region: &RegionName,
+    role: ListenerRole,
 ) -> Vec<EndpointCandidate<'v>> {
     let mut candidates = Vec::new();
     for (region, nodes) in group_by_region(view, only_pool) {
@@ -125,8 +150,7 @@ fn ranked_candidates<'v>(
             .position(|listed| listed == region)
             .unwrap_or(usize::MAX);
         for (pool, node) in nodes {
-            // Backups are listed only if their pool currently uses them.
-            if node.is_usable() && (!node.settings().backup || uses_backups(pool)) {
+            if is_offered(pool, node, role) {
                 candidates.push(EndpointCandidate {
                     region_rank,
                     region,

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use evenkeel_core::balance::hash::hash_bytes;
-use evenkeel_core::model::{NodeId, Pool, PoolName, RegionName, Sticky, Strategy};
+use evenkeel_core::model::{ListenerRole, NodeId, Pool, PoolName, RegionName, Sticky, Strategy};
 use evenkeel_core::sys;
 use evenkeel_core::tls::InnerProtocol;
 use evenkeel_core::view::{
@@ -36,6 +36,8 @@ pub struct CallTarget {
     pub pool: Result<PoolName, String>,
     /// The hash of the key whose calls stay at one node.
     pub session: Option<u64>,
+    /// The servers that picks get in a pool of PostgreSQL servers.
+    pub role: ListenerRole,
 }
 
 /// Leaves out the state of the peer, which is large and has secrets.
@@ -50,13 +52,29 @@ impl fmt::Debug for CallTarget {
 impl CallTarget {
     /// Picks a node for a connection of the program.
     pub async fn pick(&self) -> Result<Node, CallError> {
-        let mut picked = self.pick_first(&self.request()?).await?;
+        let mut picked = self.pick_in_role().await?;
         picked.begin_relay();
         picked.count_request();
         Ok(Node {
             picked: Arc::new(picked),
             caller: Arc::clone(&self.caller),
         })
+    }
+
+    /// Picks as a listener with the role of this target does, if the nodes of the pool have roles.
+    async fn pick_in_role(&self) -> Result<PickedNode, CallError> {
+        loop {
+            let mut request = self.request()?;
+            let pool = self.caller.current_pool(request.pool);
+            let has_roles = pool.is_some_and(|pool| pool.has_roles());
+            request.role = has_roles.then_some(self.role);
+
+            // The pool may have appeared, or got its check, during the wait for a node.
+            let picked = self.pick_first(&request).await?;
+            if has_roles || !picked.pool().has_roles() {
+                return Ok(picked);
+            }
+        }
     }
 
     pub(super) fn request(&self) -> Result<PickRequest<'_>, CallError> {
@@ -94,6 +112,7 @@ impl CallTarget {
                 // The picked node has failed and is only a last resort. A healthy node may still appear.
                 Ok(_) => {}
                 Err(NoNodeError::Unusable) => self.check_queue_timeout(request.pool, waited)?,
+                Err(NoNodeError::NoPrimary) => return Err(CallError::NoNode(request.pool.clone())),
                 Err(_) => return Err(CallError::Busy(request.pool.clone())),
             }
 
@@ -190,6 +209,7 @@ impl CallTarget {
             .nodes
             .iter()
             .filter(|node| is_healthy(node) && is_in_same_tier(node) && !tried.contains_node(node))
+            .filter(|node| pool.may_hold_session(node))
             .map(|node| &node.settings().id)
             .max_by_key(rendezvous_hash);
         let Some(id) = session_node.filter(|id| **id != picked_settings.id) else {
@@ -379,6 +399,7 @@ mod tests {
                 caller: Arc::clone(&caller),
                 pool: Ok(pool.clone()),
                 session: None,
+                role: ListenerRole::Writer,
             };
             assert!(target.check_queue_timeout(&pool, Duration::from_secs(4)).is_ok());
 

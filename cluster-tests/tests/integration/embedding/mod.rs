@@ -9,6 +9,7 @@ mod failing_regions;
 mod joining;
 mod keys;
 mod node_failures;
+mod postgres_roles;
 mod rebuilt_cluster;
 mod services;
 

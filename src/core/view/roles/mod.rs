@@ -56,6 +56,18 @@ impl PoolView {
         (rank, roles.rank_reason(node, role))
     }
 
+    /// Returns true if the nodes are PostgreSQL servers whose health check finds out their roles.
+    pub fn has_roles(&self) -> bool {
+        self.roles.is_some()
+    }
+
+    /// Returns whether a listener with this role would pick among the nodes of this one's rank, if none were full.
+    pub fn is_first_choice(&self, node: &NodeView, role: ListenerRole) -> bool {
+        let rank_of = |node: &NodeView| self.rank_and_reason_for_role(node, Some(role)).0;
+        let rank = rank_of(node);
+        rank != NodeRank::Excluded && self.nodes.iter().all(|other| rank <= rank_of(other))
+    }
+
     /// Returns the PostgreSQL server that takes the pool's writes; `None` if there is none, or if several servers claim
     /// to be it.
     pub fn primary(&self) -> Option<&Arc<NodeView>> {
@@ -133,7 +145,7 @@ impl PoolView {
 
     /// Returns whether sessions by hash may belong to a node. For read-only clients only replicas within the maximum
     /// lag qualify.
-    pub(super) fn may_hold_session(&self, node: &NodeView) -> bool {
+    pub fn may_hold_session(&self, node: &NodeView) -> bool {
         self.readers.is_some() || self.roles.as_ref().is_none_or(|roles| roles.is_within_lag(node))
     }
 }
