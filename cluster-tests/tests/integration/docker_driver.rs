@@ -424,7 +424,7 @@ async fn a_container_joins_all_networks_and_is_reached_on_the_first() {
 
 #[tokio::test]
 #[ignore = "system: needs docker"]
-async fn by_default_no_foreign_container_gets_the_address_of_a_killed_node() {
+async fn by_default_no_other_container_gets_the_address_of_a_killed_node() {
     let engine = Engine::here();
     let driver = driver(DockerSettings {
         publish: PublishMode::Nowhere,
@@ -444,6 +444,10 @@ async fn by_default_no_foreign_container_gets_the_address_of_a_killed_node() {
 
     engine.kill(&format!("{killed}.i1"));
     let address = first.address.expect("the node has an address");
+    let neighbor = start(&node("neighbor"), "vpn").await;
+    assert_ne!(neighbor.address.as_ref(), Some(&address));
+    assert_eq!(name_of(&neighbor), format!("{}.i1", node("neighbor")));
+
     let stranger = engine.run_first(&stranger, engine.image(), &[]);
     start(&of_other_pool, "shop").await;
     let networks_of = |container: &str| {

@@ -296,6 +296,12 @@ impl DockerClient<'_> {
             .await
     }
 
+    /// Removes a network. Succeeds if it does not exist.
+    pub(super) async fn remove_network(&self, name: &str) -> Result<(), DockerError> {
+        let path = format!("/networks/{}", percent_encode(name));
+        ignore_not_found(self.send_within(CHANGE_TIME_MAX, Method::DELETE, &path, None).await)
+    }
+
     /// Connects a container to a network, unless it is already connected.
     pub(super) async fn connect_network(&self, network: &str, container: &str) -> Result<(), DockerError> {
         let path = format!("/networks/{}/connect", percent_encode(network));

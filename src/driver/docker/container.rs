@@ -31,6 +31,8 @@ const CLUSTER_LABEL: &str = "evenkeel.cluster";
 /// Id and data folder of the peer whose driver created the container.
 const PEER_LABEL: &str = "evenkeel.peer";
 const FOLDER_LABEL: &str = "evenkeel.data_dir";
+/// Fixed address of the container in the network of its pool. An engine shows none for a container that has ended.
+pub(super) const ADDRESS_LABEL: &str = "evenkeel.address";
 /// Labels for people, which the driver does not read.
 const TERM_LABEL: &str = "evenkeel.term";
 const POOL_LABEL: &str = "evenkeel.pool";

@@ -15,6 +15,7 @@ use super::super::owner::ContainerOwner;
 use super::Docker;
 use super::client::{DockerClient, DockerError};
 use super::container::{self, Container, ContainerPhase, NodeContainers};
+use super::network::FirstNetwork;
 use super::settings::{DockerSettings, DockerSettingsError, PublishMode};
 use super::template::ContainerTemplate;
 
@@ -108,20 +109,23 @@ impl Docker {
         let create_error =
             |why: &dyn Display| EffectError::new(format!("cannot create container {preferred_name}: {why}"));
         let previous_id = previous.map(|previous| previous.id.as_str());
+
+        // Plans of several regions run at once. They must neither choose the same address nor create a network twice.
+        let _turn = if self.creates_networks() {
+            Some(self.address_choice.lock().await)
+        } else {
+            None
+        };
         let network = self
-            .ensure_first_network(client, &effect.node.pool)
+            .ensure_first_network(client, effect)
             .await
-            .map_err(|error| {
-                create_error(&format!(
-                    "its pool needs a network, but {error}; remove unused networks, or set `networks` of the driver"
-                ))
-            })?;
+            .map_err(|error| create_error(&error))?;
         let body = build_create_request(
             &self.settings,
             &self.texts,
             effect,
             previous_id,
-            network.as_deref(),
+            network.as_ref(),
             &self.owner,
         )
         .map_err(|why| create_error(&why))?;
@@ -215,7 +219,7 @@ fn build_create_request(
     texts: &ContainerTexts,
     effect: &Effect,
     previous_id: Option<&str>,
-    network: Option<&str>,
+    network: Option<&FirstNetwork>,
     owner: &ContainerOwner,
 ) -> Result<Value, String> {
     let command: Vec<String> = texts
@@ -236,14 +240,19 @@ fn build_create_request(
         "Env": environment,
         "Labels": labels,
         "ExposedPorts": { (port.as_str()): {} },
-        "HostConfig": host_config(settings, &port, network),
+        "HostConfig": host_config(settings, &port, network.map(|network| network.name.as_str())),
     });
     if !command.is_empty() {
         body["Cmd"] = json!(command);
     }
     // Old engines accept only one network here. The others are connected before the start.
-    if let Some(network) = network {
-        body["NetworkingConfig"] = json!({ "EndpointsConfig": { network: {} } });
+    if let Some(FirstNetwork { name, address }) = network {
+        let mut endpoint = json!({});
+        if let Some(address) = address {
+            endpoint["IPAMConfig"] = json!({ "IPv4Address": address });
+            body["Labels"][container::ADDRESS_LABEL] = json!(address);
+        }
+        body["NetworkingConfig"] = json!({ "EndpointsConfig": { (name.as_str()): endpoint } });
     }
     Ok(body)
 }
@@ -374,7 +383,11 @@ mod tests {
         let mut effect = effect(DriverAction::Switch, 42);
         effect.to = Some(server("vpn-3", "10.0.0.3:51820", &[]));
         let texts = ContainerTexts::from_settings(&settings).unwrap();
-        let body = build_create_request(&settings, &texts, &effect, None, Some("vpn"), &owner("ams-1", 7)).unwrap();
+        let network = FirstNetwork {
+            name: "vpn".into(),
+            address: None,
+        };
+        let body = build_create_request(&settings, &texts, &effect, None, Some(&network), &owner("ams-1", 7)).unwrap();
         let body = serde_json::to_value(&body).unwrap();
         let expected = serde_json::json!({
             "Image": "exit-node:1",

@@ -75,7 +75,7 @@ pub struct Docker {
     prober: ServerProber,
     cpu_samples: Mutex<UsageSamples>,
     owner: ContainerOwner,
-    network_creation: tokio::sync::Mutex<()>,
+    address_choice: tokio::sync::Mutex<()>,
 }
 
 /// The treatment of an unhealthy container. It is accepted if it was already running before an undo.
@@ -122,7 +122,7 @@ impl Docker {
             prober: ServerProber::new(names),
             cpu_samples: Mutex::default(),
             owner,
-            network_creation: tokio::sync::Mutex::default(),
+            address_choice: tokio::sync::Mutex::default(),
         })
     }
 
