@@ -171,6 +171,7 @@ impl DataPlane {
             geo: self.geo.clone(),
             limiter: Arc::clone(&self.limiter),
             maintenance: context.maintenance.clone(),
+            shared_tls: context.tls.clone(),
         };
         Explainer::new(self.listeners.subscribe(), context.view.clone(), explain_context)
     }

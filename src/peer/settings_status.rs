@@ -21,18 +21,33 @@ pub(crate) struct SettingsStatus {
     /// The reasons why the settings differ from their file.
     pub(crate) problems: Vec<Problem>,
     find_warnings: FindWarnings,
-    checked: Mutex<CheckedCatalog>,
-    /// The catalog that was searched for hazards last, with the result.
-    hazards: Mutex<(Weak<Catalog>, Arc<[Hazard]>)>,
+    checked: Mutex<CheckedCatalog<Vec<Warning>>>,
+    hazards: Mutex<CheckedCatalog<Arc<[Hazard]>>>,
 }
 
-/// The catalog that was checked last, with its warnings.
+/// The catalog that was checked last, with the findings.
 #[derive(Debug, Default)]
-struct CheckedCatalog {
+struct CheckedCatalog<T> {
     catalog: Weak<Catalog>,
     /// The names that had imported certificates then.
     imported: Vec<SiteName>,
-    warnings: Vec<Warning>,
+    findings: T,
+}
+
+impl<T: Clone> CheckedCatalog<T> {
+    /// Returns the findings about a catalog, in which the `imported` names count as certified. Calls `find` only if
+    /// one of both has changed.
+    fn get_or_find(&mut self, catalog: &Arc<Catalog>, imported: Vec<SiteName>, find: impl FnOnce(&Catalog) -> T) -> T {
+        let is_cached = self.catalog.ptr_eq(&Arc::downgrade(catalog)) && self.imported == imported;
+        if !is_cached {
+            *self = Self {
+                findings: find(&catalog.with_imported_names(&imported)),
+                catalog: Arc::downgrade(catalog),
+                imported,
+            };
+        }
+        self.findings.clone()
+    }
 }
 
 impl SettingsStatus {
@@ -76,11 +91,9 @@ impl Handles {
             return Arc::default();
         };
 
-        let mut last = sys::lock(&status.hazards);
-        if !last.0.ptr_eq(&Arc::downgrade(catalog)) {
-            *last = (Arc::downgrade(catalog), find(&status.with_catalog(catalog)).into());
-        }
-        Arc::clone(&last.1)
+        let imported = self.certificates.imports().site_names();
+        let search = |catalog: &Catalog| Arc::<[Hazard]>::from(find(&status.with_catalog(catalog)));
+        sys::lock(&status.hazards).get_or_find(catalog, imported, search)
     }
 
     /// Returns the warnings about a catalog that need the settings of this peer. Blocks, unless the catalog is the same
@@ -89,22 +102,9 @@ impl Handles {
         let Some(status) = self.settings.load_full() else {
             return Vec::new();
         };
-        let mut checked = sys::lock(&status.checked);
-        let imported = self.certificates.imports().site_names();
 
-        let is_cached = checked.catalog.ptr_eq(&Arc::downgrade(catalog)) && checked.imported == imported;
-        if !is_cached {
-            let settings = PeerSettings {
-                catalog: catalog.with_imported_names(&imported),
-                ..status.settings.clone()
-            };
-            let warnings = (status.find_warnings)(&settings);
-            *checked = CheckedCatalog {
-                catalog: Arc::downgrade(catalog),
-                imported,
-                warnings,
-            };
-        }
-        checked.warnings.clone()
+        let imported = self.certificates.imports().site_names();
+        let check = |catalog: &Catalog| (status.find_warnings)(&status.with_catalog(catalog));
+        sys::lock(&status.checked).get_or_find(catalog, imported, check)
     }
 }

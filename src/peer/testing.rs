@@ -93,6 +93,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         geo: GeoCell::default(),
         limiter: Arc::clone(&limits.limiter),
         maintenance: context.maintenance.clone(),
+        shared_tls: context.tls.clone(),
     };
     let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.shared_entries.clone());
     let (purges, _) = evenkeel_control::purges::Purges::new(certificates.shared_entries.clone(), Arc::new(|_| ()));

@@ -36,7 +36,8 @@ pub(crate) async fn check_change(
 /// Returns the hazards that a catalog has at this peer. Blocks.
 pub(super) fn find(handles: &Handles, catalog: &Catalog) -> Vec<Hazard> {
     let status = handles.settings.load_full();
-    status.map_or_else(Vec::new, |status| find_hazards(&status.with_catalog(catalog)))
+    let catalog = catalog.with_imported_names(&handles.certificates.imports().site_names());
+    status.map_or_else(Vec::new, |status| find_hazards(&status.with_catalog(&catalog)))
 }
 
 /// Returns an error if the `applied` catalog lacks one of the hazards of a new one. Blocks.

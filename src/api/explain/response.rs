@@ -337,6 +337,10 @@ impl ExplainedEnd {
             ExplainedAction::Answer(status) => with_action("answer", Some(*status)),
             ExplainedAction::Health => with_action("health", None),
             ExplainedAction::Refuse(status) => with_action("refuse", Some(*status)),
+            ExplainedAction::Protected(status, reason) => Self {
+                reason: Some((*reason).to_owned()),
+                ..with_action("refuse", Some(*status))
+            },
             ExplainedAction::Reset => with_action("reset", None),
             ExplainedAction::Close(error) => Self {
                 reason: Some(error.to_string()),

@@ -149,6 +149,9 @@ fn describe_result(explanation: &ExplainResponse) -> String {
         ),
         ("answer", _) => format!("{by} responds with {status} itself"),
         ("health", _) => "The listener responds with the health of the peer (`health_path`)".to_owned(),
+        ("refuse", _) if explanation.ended_by.is_none() && end.reason.is_some() => {
+            format!("The listener rejects the request with {status}: {reason}")
+        }
         ("refuse", _) => format!("{by} rejects the request with {status}"),
         ("reset", _) => format!("{by} resets the connection"),
         ("direct", _) => format!("{by} connects the client directly, if the address is public or in `allow`"),

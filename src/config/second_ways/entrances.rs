@@ -1,7 +1,7 @@
 //! The listeners and folders that a peer has with a catalog. The catalog may be a new one, so the shared settings that
 //! the peer uses now do not count, and no file is read.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use evenkeel_core::model::{FolderName, PoolName, Scheme, SharedItem, SharedKind};
 use evenkeel_core::route::second_ways::Entrance;
@@ -42,7 +42,29 @@ pub(super) fn find_entrances(peer: &PeerSettings) -> Vec<Entrance> {
     if peer.proxy.listeners.is_empty() {
         entrances.extend(usual_listeners(&entrances));
     }
+
+    for entrance in entrances.iter_mut().filter(|entrance| entrance.has_tls) {
+        entrance.certified_names = find_certified_names(peer, entrance);
+    }
     entrances
+}
+
+/// Returns the names in the certificates of a listener. Only those of its files are known that this peer has read.
+fn find_certified_names(peer: &PeerSettings, entrance: &Entrance) -> BTreeSet<String> {
+    let mut listeners = peer.proxy.listeners.iter();
+    let running = listeners.find(|listener| listener.name == entrance.listener);
+    let server = running.and_then(|listener| Some(&listener.tls.as_ref()?.server));
+
+    let mut names = BTreeSet::new();
+    for file in server.into_iter().flat_map(|server| server.certificates()) {
+        names.extend(file.names().iter().map(ToString::to_string));
+    }
+    if server.is_none_or(|server| server.uses_cluster_certificates()) {
+        for ordered in peer.catalog.certificates() {
+            names.extend(ordered.names.iter().map(|name| name.as_str().to_owned()));
+        }
+    }
+    names
 }
 
 /// Returns listeners for a peer or a file that has none, because sites are at the listeners of other peers.
@@ -69,12 +91,15 @@ fn from_listener(listener: &ListenerSettings) -> Vec<Entrance> {
         is_http: matches!(listener.protocol, Protocol::Http(_)),
         has_tls: tls.is_some(),
         requires_certificate: tls.is_some_and(|tls| tls.server.requires_client_certificates()),
+        certified_names: BTreeSet::new(),
+        machines: Vec::new(),
     };
     with_schemes(entrance, !listener.trusted_proxies.is_empty())
 }
 
 /// Reads a listener from the machine's own section and the shared one. The machine's keys win.
 fn read_sections(name: &str, own: &Value, shared: Option<&SharedItem>) -> Vec<Entrance> {
+    let machines = shared.map(list_machines).unwrap_or_default();
     let shared = shared.map_or(Value::Null, |item| Value::Object(item.keys.clone()));
     let key = |pointer: &str| own.pointer(pointer).or_else(|| shared.pointer(pointer));
     let text = |pointer: &str| key(pointer).and_then(Value::as_str);
@@ -95,9 +120,16 @@ fn read_sections(name: &str, own: &Value, shared: Option<&SharedItem>) -> Vec<En
         is_http: protocol == "http",
         has_tls,
         requires_certificate: key("/tls/client_certificates").is_some() && !is_optional,
+        certified_names: BTreeSet::new(),
+        machines,
     };
     let proxies = key("/trusted_proxies").and_then(Value::as_array);
     with_schemes(entrance, proxies.is_some_and(|proxies| !proxies.is_empty()))
+}
+
+fn list_machines(item: &SharedItem) -> Vec<String> {
+    let regions = item.regions.iter().map(|region| format!("region {region}"));
+    regions.chain(item.peers.iter().map(ToString::to_string)).collect()
 }
 
 /// Trusted proxies can have clients with both schemes.

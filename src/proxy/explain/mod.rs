@@ -13,6 +13,7 @@ use evenkeel_core::model::{
 use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::route::{Destination, RouteEntry};
 use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::tls::SharedTls;
 use evenkeel_core::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -88,6 +89,8 @@ pub enum ExplainedAction {
     Health,
     /// The peer rejects the request with this status.
     Refuse(u16),
+    /// The listener rejects a request that another listener protects: the status and the reason.
+    Protected(u16, &'static str),
     /// The peer resets the connection, which is not HTTP.
     Reset,
     /// The listener closes the connection because of its PROXY header.
@@ -184,6 +187,8 @@ pub struct ExplainContext {
     pub limiter: Arc<Limiter>,
     /// The hosts that are in maintenance.
     pub maintenance: evenkeel_core::route::MaintenanceCell,
+    /// The certificates of the cluster.
+    pub shared_tls: SharedTls,
 }
 
 impl Explainer {
@@ -393,6 +398,9 @@ fn explain_forward(
 impl Explanation {
     /// Returns the name of the route that determined the final action; `None`: the listener did.
     pub fn ending_route(&self) -> Option<&RouteName> {
+        if matches!(self.end, ExplainedAction::Protected(..)) {
+            return None;
+        }
         self.routes
             .last()
             .map(|entry| &entry.route)

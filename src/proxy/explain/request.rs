@@ -61,6 +61,11 @@ pub(super) fn explain_request(
     } else if health_endpoint::is_health_request(settings, &request) {
         // The health endpoint reports the health of this peer. The health of the pool is explained below.
         ExplainedAction::Health
+    } else if routed.lacks_client_certificate(listener, &request, &context.shared_tls) {
+        // The refusal comes before the limits of the routes.
+        routes = routed.decision.entries().map(Arc::clone).collect();
+        let refusal = StatusReply::NO_CLIENT_CERTIFICATE;
+        ExplainedAction::Protected(refusal.status, refusal.reason)
     } else {
         let decision = &routed.decision;
         let field = |name: &FieldName| single_value(&request.fields, name);

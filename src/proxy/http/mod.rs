@@ -56,7 +56,6 @@ pub(crate) mod message;
 pub(crate) mod mirror;
 pub(crate) mod origin;
 mod pick_inputs;
-mod plain_requests;
 pub(crate) mod rate_limit;
 mod reply;
 mod request_steps;

@@ -12,7 +12,6 @@ use super::body_buffer::{exceeds_max_body, read_body_ahead};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::local_reply::LocalReply;
-use super::plain_requests::require_client_certificate;
 use super::reply::Reply;
 use super::retry::{AttemptError, RetryTarget};
 use super::route_request::route_request;
@@ -39,7 +38,12 @@ async fn route(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Cont
     if exchange.routed.lacks_claims {
         Box::pin(login::route_with_claims(context, exchange)).await;
     }
-    require_client_certificate(context, exchange)
+
+    let Exchange { request, routed, .. } = &*exchange;
+    if routed.lacks_client_certificate(context.listener, request, &context.worker.shared.shared_tls) {
+        return reject(context, StatusReply::NO_CLIENT_CERTIFICATE);
+    }
+    Continue(())
 }
 
 /// Gets the reply from the destination of a request. There is no reply if the steps have to run again.

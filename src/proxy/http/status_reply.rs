@@ -44,6 +44,11 @@ impl StatusReply {
         reason: "this address is banned",
         retry_after_s: None,
     };
+    pub(crate) const NO_CLIENT_CERTIFICATE: Self = Self {
+        status: 403,
+        reason: "this site is served only to clients with certificates, at another port",
+        retry_after_s: None,
+    };
     pub(crate) const NO_SITE: Self = Self {
         status: 404,
         reason: "no site has this address",

@@ -137,7 +137,7 @@ section! {
         error_pages: ErrorPages = optional_table(ErrorPages::read).map(Option::unwrap_or_default),
         /// Folders with static files on this machine, to which routes refer.
         folders: Arc<[StaticFolder]> = Field::fixed(Arc::from([])),
-        /// For a listener without TLS: the sites that other listeners serve only to clients with certificates.
+        /// The HTTPS listeners of the peer, if one of them requires client certificates and this listener does not.
         certificate_guard: Option<Arc<CertificateGuard>> = Field::fixed(None),
     }
 }

@@ -1,5 +1,6 @@
 //! What protects a page: other spellings and rewrites do not avoid it, and second ways are refused.
 
+mod client_certificates;
 mod random_catalogs;
 mod readings;
 mod requests;

@@ -1,13 +1,16 @@
 //! The one answer to "what protects this?": the protections of the page or the file that a request gets in the end.
 //!
 //! The routes that match a request protect the path that its client has sent. This adds those of the other spellings of
-//! that path (`table/spellings.rs`), and of the other paths of the same page or file (`other_paths.rs`). The data plane,
-//! `explain` and the search for second ways all ask here.
+//! that path (`table/spellings.rs`), and of the other paths of the same page or file (`other_paths.rs`), and the client
+//! certificates of other listeners (`client_certificates.rs`). The data plane, `explain` and the search for second ways
+//! all ask here.
 
+mod client_certificates;
 mod other_paths;
 
 use std::sync::Arc;
 
+pub use self::client_certificates::{HttpsListener, ListenerRequest};
 use self::other_paths::{Content, Search};
 use super::facts::{AtPath, RequestFacts};
 use super::path;

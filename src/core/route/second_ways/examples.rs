@@ -7,7 +7,7 @@ use memchr::memmem;
 use super::super::glob::matches_pattern;
 use super::super::path;
 use super::super::table::Table;
-use super::OTHER_HOST;
+use super::{Entrance, OTHER_HOST};
 use crate::model::{ANY_PAGE, Conditions, HostPattern, Method, Rewrite, Route};
 
 /// Maximum number of endings such as `.php` that are tried below each path.
@@ -33,11 +33,17 @@ pub(super) struct HostExamples<'a> {
     paths: BTreeSet<Vec<u8>>,
 }
 
-/// Returns an example of each host and server name in the routes, and one of all other hosts.
-pub(super) fn example_hosts(table: &Table) -> BTreeSet<String> {
+/// Returns an example of each host and server name in the routes, and one of all other hosts. The certificates of the
+/// `https` listeners tell further hosts apart.
+pub(super) fn example_hosts(table: &Table, https: &[&Entrance]) -> BTreeSet<String> {
     let groups = table.entries().iter().flat_map(|entry| groups_of(&entry.route.when));
     let patterns = groups.flat_map(|when| when.hosts.iter().chain(&when.server_names));
-    let examples = patterns.map(|pattern| pattern.as_str().replace('*', "any-name"));
+    let certified = https.iter().flat_map(|entrance| &entrance.certified_names);
+    // An IPv6 address in a certificate lacks the brackets of a host.
+    let certified = certified.map(String::as_str).filter(|name| !name.contains(':'));
+
+    let names = patterns.map(HostPattern::as_str).chain(certified);
+    let examples = names.map(|name| name.replace('*', "any-name"));
     examples.chain([OTHER_HOST.to_owned()]).collect()
 }
 

@@ -34,13 +34,18 @@ pub(super) struct Guard<'a> {
     rule: Rule<'a>,
     /// `None`: the listener has it.
     pub(super) route: Option<&'a Route>,
+    /// False if it stops a request by the way, and says nothing about how the backend is to be protected.
+    pub(super) is_meant: bool,
 }
 
 impl<'a> Guard<'a> {
-    pub(super) const CERTIFICATE: Self = Self {
-        rule: Rule::Certificate,
-        route: None,
-    };
+    pub(super) fn for_certificates(is_meant: bool) -> Self {
+        Self {
+            rule: Rule::Certificate,
+            route: None,
+            is_meant,
+        }
+    }
 
     /// Returns the protections that a route has for the requests that match it.
     pub(super) fn from_route(route: &'a Route) -> Vec<Self> {
@@ -58,15 +63,19 @@ impl<'a> Guard<'a> {
             rules.push(Rule::Refusal);
         }
 
-        let route = Some(route);
-        rules.into_iter().map(|rule| Self { rule, route }).collect()
+        rules.into_iter().map(|rule| Self::new(rule, route)).collect()
     }
 
     /// Creates the protection of a route that serves only these clients.
     pub(super) fn for_clients(route: &'a Route, clients: &'a [ClientPattern]) -> Self {
+        Self::new(Rule::Clients(clients.iter().collect()), route)
+    }
+
+    fn new(rule: Rule<'a>, route: &'a Route) -> Self {
         Self {
-            rule: Rule::Clients(clients.iter().collect()),
+            rule,
             route: Some(route),
+            is_meant: true,
         }
     }
 

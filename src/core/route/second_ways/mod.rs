@@ -20,6 +20,7 @@ use self::guard::Guard;
 pub use self::guard::GuardKind;
 use self::probe::Visit;
 use super::path;
+use super::protections::HttpsListener;
 use super::rewrites::find_sources;
 use super::table::{HostRoutes, Table};
 use crate::model::{Catalog, FolderName, ListenerName, PoolName, Route, Scheme};
@@ -46,6 +47,26 @@ pub struct Entrance {
     pub has_tls: bool,
     /// True if clients need a certificate.
     pub requires_certificate: bool,
+    /// The names in the certificates that the listener has or will get, such as `*.example.com`.
+    pub certified_names: BTreeSet<String>,
+    /// The peers and regions that a shared listener is limited to.
+    pub machines: Vec<String>,
+}
+
+impl HttpsListener for &Entrance {
+    fn requires_client_certificate(&self) -> bool {
+        self.requires_certificate
+    }
+
+    fn pool(&self) -> &PoolName {
+        &self.pool
+    }
+
+    fn serves_host(&self, host: &str) -> bool {
+        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+        self.certified_names.contains(host.trim_matches(['[', ']']))
+            || wildcard.is_some_and(|wildcard| self.certified_names.contains(&wildcard))
+    }
 }
 
 /// One side of a second way.
@@ -109,8 +130,8 @@ struct Search<'a> {
     backends: Backends<'a>,
     hosts: Vec<HostExamples<'a>>,
     ways: Vec<Way<'a>>,
-    /// True if there is HTTPS for clients without a certificate.
-    has_public_https: bool,
+    /// The HTTPS listeners; empty if none of them requires client certificates.
+    https: Vec<&'a Entrance>,
     probes_left: Cell<usize>,
 }
 
@@ -161,8 +182,14 @@ impl<'a> Search<'a> {
         entrances: &'a [Entrance],
         roots: &HashMap<FolderName, String>,
     ) -> Self {
+        let is_https = |entrance: &&Entrance| entrance.is_http && entrance.has_tls;
+        let mut https: Vec<&Entrance> = entrances.iter().filter(is_https).collect();
+        if !https.iter().any(|entrance| entrance.requires_certificate) {
+            https.clear();
+        }
+
         let by_host = HostRoutes::new(table.entries(), |_| true);
-        let hosts: Vec<HostExamples<'a>> = example_hosts(table)
+        let hosts: Vec<HostExamples<'a>> = example_hosts(table, &https)
             .into_iter()
             .map(|name| {
                 let positions = by_host.find_positions(name.as_bytes());
@@ -185,14 +212,12 @@ impl<'a> Search<'a> {
             }
         }
 
-        let is_public_https =
-            |entrance: &Entrance| entrance.is_http && entrance.has_tls && !entrance.requires_certificate;
         Self {
             table,
             backends: Backends::new(catalog, roots),
             hosts,
             ways,
-            has_public_https: entrances.iter().any(is_public_https),
+            https,
             probes_left: Cell::new(PROBES_MAX),
         }
     }
@@ -295,7 +320,7 @@ impl<'a> Search<'a> {
         for visit in visits.iter().filter(|visit| visit.shows_intent) {
             for guard in &visit.guards {
                 let is_known = guards.iter().any(|(known, _)| known.is_same(guard));
-                if !is_known && guards.len() < FINDINGS_PER_WAY_MAX && self.is_meant(guard, visit) {
+                if !is_known && guards.len() < FINDINGS_PER_WAY_MAX && guard.is_meant {
                     guards.push((guard, visit));
                 }
             }
@@ -322,12 +347,6 @@ impl<'a> Search<'a> {
                 });
             }
         }
-    }
-
-    /// Returns false for the certificates of a listener that shows a public site only because sites are at all listeners.
-    fn is_meant(&self, guard: &Guard<'_>, visit: &Visit<'_>) -> bool {
-        let is_for_all_listeners = visit.end.is_some_and(|route| route.when.listeners.is_empty());
-        !(guard.kind() == GuardKind::Certificate && is_for_all_listeners && self.has_public_https)
     }
 
     fn describe(&self, visit: &Visit<'a>) -> ExampleRequest<'a> {

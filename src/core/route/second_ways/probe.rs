@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use super::super::facts::{RequestFacts, RequestTarget, Undecrypted};
 use super::super::path;
-use super::super::protections::{Pools, RoutedRequest, find_pool};
+use super::super::protections::{ListenerRequest, Pools, RoutedRequest, find_pool};
 use super::super::rewrites::served_path;
 use super::super::table::{RouteDecision, RouteEntry, Table};
 use super::backends::{BackendId, Backends};
@@ -153,9 +153,7 @@ impl<'a> Search<'a> {
             .chain(added)
             .flat_map(|entry| Guard::from_route(route_of(entry)))
             .collect();
-        if entrance.requires_certificate && (probe.head.is_some() || !entrance.is_http) {
-            guards.push(Guard::CERTIFICATE);
-        }
+        guards.extend(self.find_certificate_guard(&probe, &decision));
 
         // The data plane protects such a substitute itself.
         reaches.retain(|reached| !reached.is_substitute || missing.of_fallback.is_empty());
@@ -170,6 +168,39 @@ impl<'a> Search<'a> {
             can_be_open: !decision.is_second_way(),
             is_respelled: false,
         })
+    }
+
+    /// Returns the client certificates that a request needs, at its own listener or because of another one.
+    fn find_certificate_guard(&self, probe: &Probe<'_>, decision: &RouteDecision) -> Option<Guard<'a>> {
+        let entrance = probe.entrance;
+        let Some(head) = probe.head else {
+            // An HTTPS listener cannot ask for a certificate on a connection that it passes through.
+            return (entrance.requires_certificate && !entrance.is_http).then(|| Guard::for_certificates(true));
+        };
+        let request = ListenerRequest {
+            decision,
+            head,
+            listener_pool: &entrance.pool,
+            has_tls: entrance.has_tls,
+        };
+        let https = self.https.iter().copied();
+
+        if entrance.requires_certificate {
+            // The listener also shows the public sites, because sites are at all listeners.
+            let is_its_own = decision
+                .end
+                .as_ref()
+                .is_none_or(|end| !end.route.when.listeners.is_empty());
+            let is_meant = (is_its_own && !request.is_challenge()) || request.is_only_for_certificates(https);
+            return Some(Guard::for_certificates(is_meant));
+        }
+
+        // A peer refuses requests only for the listeners that it has itself.
+        let is_beside = |other: &&Entrance| other.machines.is_empty() || other.machines == entrance.machines;
+        let counted = https.filter(|other| !other.requires_certificate || is_beside(other));
+        request
+            .lacks_client_certificate(counted)
+            .then(|| Guard::for_certificates(false))
     }
 
     fn find_reached(&self, decision: &RouteDecision, pools: &dyn Pools, method: &str, served: &[u8]) -> Vec<Reached> {

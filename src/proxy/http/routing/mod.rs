@@ -17,12 +17,13 @@ use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
 use evenkeel_core::model::{Actions, ListName, ListenerName, NodeId, PoolName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
-use evenkeel_core::route::protections::{Pools, Protection, RoutedRequest, lacks_protection};
+use evenkeel_core::route::protections::{ListenerRequest, Pools, Protection, RoutedRequest, lacks_protection};
 use evenkeel_core::route::rewrites::{resolve_dot_segments, rewrite_target};
 use evenkeel_core::route::{
     CacheOutcome, CaptureError, RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path,
 };
 use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::tls::SharedTls;
 use evenkeel_core::view::{PickedNode, View};
 use jiff::Timestamp;
 
@@ -32,7 +33,7 @@ use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::listen::OpenListener;
 use crate::login_grant::LoginGrant;
-use crate::settings::HttpSettings;
+use crate::settings::{HttpSettings, Protocol};
 use crate::tcp::routing::{find_address_region, find_passthrough};
 pub(crate) use field_edits::FieldEdits;
 
@@ -255,6 +256,34 @@ impl RoutingResult {
             decision,
             ..Self::default()
         }
+    }
+
+    /// Returns true if the request would get around the client certificates of another listener.
+    #[inline]
+    pub(crate) fn lacks_client_certificate(
+        &self,
+        listener: &OpenListener,
+        request: &RequestHead,
+        shared_tls: &SharedTls,
+    ) -> bool {
+        let settings = listener.settings();
+        let Protocol::Http(HttpSettings {
+            certificate_guard: Some(guard),
+            ..
+        }) = &settings.protocol
+        else {
+            return false;
+        };
+
+        let facts = self.facts(listener, request);
+        let Some(head) = facts.head() else { return true };
+        let request = ListenerRequest {
+            decision: &self.decision,
+            head,
+            listener_pool: &settings.pool,
+            has_tls: settings.tls.is_some(),
+        };
+        guard.refuses(request, shared_tls)
     }
 
     /// Makes the request pass the protections of the `fallback` file too.
