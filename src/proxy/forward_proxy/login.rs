@@ -23,13 +23,13 @@ pub(super) type ClientLogin = Option<(String, Zeroizing<String>)>;
 pub(super) struct ExitChoice {
     pub(super) region: Option<RegionName>,
     pub(super) session: Option<u64>,
-    pub(super) grant: Option<LoginGrant>,
+    pub(super) grants: Vec<LoginGrant>,
 }
 
 impl ExitChoice {
     fn from_name(
         ProxyUserName { user, region, session }: ProxyUserName<'_>,
-        grant: Option<LoginGrant>,
+        grants: Vec<LoginGrant>,
     ) -> Result<Self, ProxyError> {
         let region = region.map(|region| region.to_ascii_lowercase().parse()).transpose();
         // All releases have to compute the same hash.
@@ -37,7 +37,7 @@ impl ExitChoice {
         Ok(Self {
             region: region.map_err(|_| ProxyError::BAD_USER_NAME)?,
             session,
-            grant,
+            grants,
         })
     }
 }
@@ -58,7 +58,7 @@ pub(super) async fn authenticate(
     };
 
     let name = ProxyUserName::parse(&name);
-    let mut grant = None;
+    let mut grants = Vec::new();
     if !settings.users.is_empty() {
         let hash = worker
             .shared
@@ -68,7 +68,10 @@ pub(super) async fn authenticate(
         if !is_named_in(name.user, &settings.users) {
             return Err(ProxyError::NO_ACCESS);
         }
-        grant = Some(LoginGrant::Password(UserKind::Proxy, name.user.to_owned(), Some(hash)));
+        grants = vec![
+            LoginGrant::Password(UserKind::Proxy, name.user.to_owned(), Some(hash)),
+            LoginGrant::ProxyListener(name.user.to_owned()),
+        ];
     }
 
     // Any exit would do for such a name, so its traffic would leave from another country without a notice.
@@ -79,7 +82,7 @@ pub(super) async fn authenticate(
     if is_misspelled {
         return Err(ProxyError::BAD_USER_NAME);
     }
-    ExitChoice::from_name(name, grant)
+    ExitChoice::from_name(name, grants)
 }
 
 /// Returns the regions that have nodes.

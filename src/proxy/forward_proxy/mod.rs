@@ -137,8 +137,7 @@ impl ProxyConnection<'_> {
         // A tunnel may stay open for hours, and does not need this memory.
         drop(request.destination);
 
-        let grants = request.grant.as_slice();
-        self.transfer(client, request.plain.as_ref(), grants, outbound, log_guard)
+        self.transfer(client, request.plain.as_ref(), &request.grants, outbound, log_guard)
             .await
     }
 
@@ -190,7 +189,7 @@ impl ProxyConnection<'_> {
                     &count_up,
                     &count_down
                 ));
-                run_while_granted(self.worker, grants, forwarding).await
+                run_while_granted(self.worker, self.listener, grants, forwarding).await
             };
             if ended.is_none() {
                 // Otherwise the client could take a part of the response for the whole.
@@ -205,7 +204,7 @@ impl ProxyConnection<'_> {
                 stream, timer, buffers, ..
             } = client;
             let relaying = pin!(relay(stream, server, timer, limits, buffers, &count_up, &count_down));
-            run_while_granted(self.worker, grants, relaying).await
+            run_while_granted(self.worker, self.listener, grants, relaying).await
         };
         let ended = ended.unwrap_or(RelayEnd::Revoked);
 

@@ -32,8 +32,8 @@ pub(super) struct ProxyRequest {
     pub(super) session: Option<u64>,
     /// The head of a plain proxy request; `None`: the client wants a tunnel.
     pub(super) plain: Option<RequestHead>,
-    /// `None` at a listener without users.
-    pub(super) grant: Option<LoginGrant>,
+    /// Empty at a listener without users.
+    pub(super) grants: Vec<LoginGrant>,
 }
 
 /// The protocol of a client, and the step that it waits for.
@@ -86,7 +86,7 @@ impl<'w> ProxyClient<'w> {
             },
             session: choice.session,
             plain,
-            grant: choice.grant,
+            grants: choice.grants,
         })
     }
 

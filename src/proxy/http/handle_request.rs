@@ -56,9 +56,9 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
 
 /// Sends the reply to a user who has logged in, and cuts it off if that user loses access meanwhile.
 async fn send_reply_to_user(connection: &mut ClientConnection<'_>, reply: Reply) -> ConnectionAction {
-    let worker = connection.context.worker;
+    let (worker, listener) = (connection.context.worker, connection.context.listener);
     let grants = std::mem::take(&mut connection.exchange.routed.grants);
-    let next = run_while_granted(worker, &grants, pin!(send_reply(connection, reply))).await;
+    let next = run_while_granted(worker, listener, &grants, pin!(send_reply(connection, reply))).await;
 
     // A tunnel needs them again.
     connection.exchange.routed.grants = grants;

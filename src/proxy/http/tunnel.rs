@@ -73,7 +73,7 @@ pub(super) async fn relay_tunnel(
             &count_up,
             &count_down
         ));
-        let ended = run_while_granted(worker, &exchange.routed.grants, relaying).await;
+        let ended = run_while_granted(worker, listener, &exchange.routed.grants, relaying).await;
         ended.unwrap_or(RelayEnd::Revoked)
     };
 

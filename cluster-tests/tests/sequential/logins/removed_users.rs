@@ -1,12 +1,15 @@
 //! The open connections of users who lose their access.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_tests::node::{Behavior, Then};
+use cluster_tests::peer::write_settings;
 use cluster_tests::raw::{End, RawClient};
 use cluster_tests::tcp_server;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
+use rustix::process::Signal;
 
 use super::{PASSWORD, Site, basic};
 
@@ -14,8 +17,8 @@ const SWITCHED: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\
 const ENDLESS: &str = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 /// Sends a request, and reads only the head of its response.
-fn open(site: &Site, listener: &str, request: &str) -> RawClient {
-    let mut client = RawClient::connect(site.peers[1].listener(listener)).with_time_for_login();
+fn open(listener: SocketAddr, request: &str) -> RawClient {
+    let mut client = RawClient::connect(listener).with_time_for_login();
     client.send(format!("{request}\r\n")).expect("the peer reads");
     let head = client.head().expect("the peer responds");
     assert!(matches!(head.status(), Ok(101 | 200)), "{head:?}");
@@ -27,22 +30,26 @@ fn open_all(site: &Site, user: &str) -> [RawClient; 3] {
     let login = basic(user, PASSWORD);
     let fields = format!("Host: wiki.test\r\nX-Forwarded-Proto: https\r\n{login}");
     let upgrade = "Connection: upgrade\r\nUpgrade: websocket\r\n";
+    let [web, exits] = ["web", "exits"].map(|name| site.peers[1].listener(name));
     [
-        open(site, "web", &format!("GET /socket HTTP/1.1\r\n{upgrade}{fields}")),
-        open(site, "web", &format!("GET /events HTTP/1.1\r\n{fields}")),
-        open(site, "exits", &format!("CONNECT a.test:443 HTTP/1.1\r\nProxy-{login}")),
+        open(web, &format!("GET /socket HTTP/1.1\r\n{upgrade}{fields}")),
+        open(web, &format!("GET /events HTTP/1.1\r\n{fields}")),
+        open(exits, &format!("CONNECT a.test:443 HTTP/1.1\r\nProxy-{login}")),
     ]
 }
 
-#[test]
-fn websockets_streams_and_tunnels_end_with_their_user() {
-    let exit = tcp_server::start(|stream| {
+/// Starts an exit that confirms each tunnel, and then is silent.
+fn start_exit() -> SocketAddr {
+    tcp_server::start(|stream| {
         let (mut stream, mut head) = (BufReader::new(stream), String::new());
         while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head)? > 0 {}
         stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         stream.read_line(&mut head).map(drop)
-    });
-    let sections = format!(
+    })
+}
+
+fn sections(exit: SocketAddr) -> String {
+    format!(
         r"
         [catalog]
         follow_file = false
@@ -62,8 +69,38 @@ fn websockets_streams_and_tunnels_end_with_their_user() {
         name = 'wiki'
         then.login.users = ['cy', 'di']
         "
-    );
-    let site = Site::start(2, &sections);
+    )
+}
+
+#[test]
+fn tunnels_end_when_their_listener_no_longer_names_the_user() {
+    let mut site = Site::start(1, &sections(start_exit()));
+    let [mut of_cy, mut of_di] = ["cy", "di"].map(|user| {
+        assert!(
+            site.peers[0]
+                .users(&["set", user, "--proxy"], PASSWORD)
+                .status
+                .success()
+        );
+        let request = format!("CONNECT a.test:443 HTTP/1.1\r\nProxy-{}", basic(user, PASSWORD));
+        open(site.peers[0].listener("exits"), &request)
+    });
+
+    let settings = site
+        .loopback
+        .toml(0, &site.sections.replace("users = '*'", "users = 'di'"));
+    let process = site.peers[0].process();
+    write_settings(process.folder(), &settings);
+    process.signal(Signal::HUP);
+
+    assert_eq!(of_cy.end(WAIT_TIMEOUT), End::Reset);
+    // Each tunnel is checked every 2 seconds.
+    assert_eq!(of_di.end(Duration::from_millis(2_500)), End::Open);
+}
+
+#[test]
+fn websockets_streams_and_tunnels_end_with_their_user() {
+    let site = Site::start(2, &sections(start_exit()));
     site.app.set_behavior("/socket", Behavior::raw(SWITCHED, Then::Hang));
     site.app.set_behavior("/events", Behavior::raw(ENDLESS, Then::Hang));
     let change = |arguments: &[&str]| assert!(site.peers[0].users(arguments, PASSWORD).status.success());
