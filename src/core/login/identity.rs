@@ -10,6 +10,9 @@ use super::settings::SharedProviderKeys;
 use crate::model::{Login, TextPattern};
 use crate::route::matches_pattern;
 
+/// The claims that say whether an email address is verified.
+const EMAIL_VERIFICATION: [&str; 2] = ["email_verified", "xms_edov"];
+
 /// The claims of a verified token.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Claims(pub(super) Map<String, Value>);
@@ -32,30 +35,42 @@ impl Claims {
     /// Returns whether the provider has verified the email address; `None`: it does not say. Microsoft Entra ID says it
     /// in `xms_edov`, for some accounts as text.
     pub(super) fn is_email_verified(&self) -> Option<bool> {
-        let said = ["email_verified", "xms_edov"]
-            .into_iter()
-            .flat_map(|name| self.values(name));
+        let said = EMAIL_VERIFICATION.into_iter().flat_map(|name| self.values(name));
         said.map(|value| value == "1" || value.eq_ignore_ascii_case("true"))
             .min()
+    }
+
+    pub(super) fn remove_email_verification(&mut self) {
+        self.0.retain(|name, _| !EMAIL_VERIFICATION.contains(&name.as_str()));
     }
 
     /// Returns the user that the claims describe. Ignores values that are not safe in an HTTP header.
     pub(super) fn to_identity(&self, keys: &SharedProviderKeys) -> Identity {
         let email_verified_claim = self.is_email_verified();
-        let is_email_trusted = email_verified_claim.unwrap_or(keys.trust_email);
+        let email = self.header_safe_values("email").next();
+        let name_in = |claim: &str| self.header_safe_values(claim).find(|name| !name.is_empty());
+        let wanted_name = name_in(&keys.user_claim);
 
         // An unverified email address must not become the name of the user.
-        let lacks_verified_email = &*keys.user_claim == "email" && !is_email_trusted;
-        let name_in = |claim: &str| self.header_safe_values(claim).find(|name| !name.is_empty());
+        let lacks_verified_email = if &*keys.user_claim == "email" {
+            !email_verified_claim.unwrap_or(keys.trust_email)
+        } else {
+            // Keycloak can send the address as `preferred_username` too.
+            let is_address =
+                matches!((&wanted_name, &email), (Some(name), Some(email)) if name.eq_ignore_ascii_case(email));
+            is_address && email_verified_claim == Some(false) && !keys.trust_email
+        };
         let name = if lacks_verified_email {
             name_in("sub")
         } else {
-            name_in(&keys.user_claim).or_else(|| name_in("sub"))
+            wanted_name.or_else(|| name_in("sub"))
         };
 
-        let email = match email_verified_claim {
-            Some(true) | None => self.header_safe_values("email").next(),
-            Some(false) => None,
+        // Microsoft Entra ID usually says nothing about an address, so only an explicit denial counts.
+        let email = if email_verified_claim == Some(false) {
+            None
+        } else {
+            email
         };
         let groups: Vec<String> = self.header_safe_values(&keys.groups_claim).collect();
 
@@ -116,8 +131,11 @@ impl Identity {
     pub fn find_refusal(&self, login: &Login) -> Option<&'static str> {
         // Only email addresses from a provider ignore case: "Ada" and "ada" may be different users.
         let ignores_case = self.name.contains('@') && (login.oidc.is_some() || login.jwt.is_some());
-        let matches_name =
-            |user: &TextPattern| matches_pattern(user.as_str().as_bytes(), self.name.as_bytes(), ignores_case);
+        let matches_name = |user: &TextPattern| {
+            // The name is then `sub`, into which some providers write the unverified address.
+            let is_excluded = self.lacks_verified_email && user.as_str().contains('@');
+            !is_excluded && matches_pattern(user.as_str().as_bytes(), self.name.as_bytes(), ignores_case)
+        };
         let allows_every_user = login.users.is_empty() && login.groups.is_empty();
         if allows_every_user
             || login.users.iter().any(matches_name)

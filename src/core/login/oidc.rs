@@ -220,12 +220,12 @@ impl OidcProvider {
         let shared = &self.settings.shared;
         let wanted: [&str; 3] = [&shared.user_claim, "email", &shared.groups_claim];
         let lacks_some = wanted.iter().any(|name| claims.values(name).is_empty());
-        let lacks_proof = &*shared.user_claim == "email" && claims.is_email_verified().is_none();
-        lacks_some || lacks_proof
+        // Okta says only there whether an address is verified.
+        lacks_some || claims.is_email_verified().is_none()
     }
 
     /// Adds the claims of the userinfo endpoint to those of an ID token, which take precedence.
-    async fn add_userinfo(&self, claims: Claims, endpoint: &str, access_token: &str) -> Result<Claims, String> {
+    async fn add_userinfo(&self, mut claims: Claims, endpoint: &str, access_token: &str) -> Result<Claims, String> {
         let head = Request::builder().header("authorization", format!("Bearer {access_token}"));
         let response = self
             .request::<Claims>("userinfo endpoint", endpoint, head, Bytes::new())
@@ -243,13 +243,11 @@ impl OidcProvider {
             return Err("the userinfo endpoint describes another user".to_owned());
         }
 
-        // The email address of the ID token wins. If userinfo has verified a different address, drop that verification.
-        if let Some(email) = claims.0.get("email")
-            && userinfo.0.get("email") != Some(email)
-        {
-            userinfo
-                .0
-                .retain(|name, _| name != "email_verified" && name != "xms_edov");
+        // The email address of the ID token wins. A verification counts only beside the address that it is about.
+        match (claims.0.get("email"), userinfo.0.get("email")) {
+            (Some(email), other) if other != Some(email) => userinfo.remove_email_verification(),
+            (None, Some(_)) if userinfo.is_email_verified().is_some() => claims.remove_email_verification(),
+            _ => {}
         }
         userinfo.0.extend(claims.0);
         Ok(userinfo)

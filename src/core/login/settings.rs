@@ -129,8 +129,8 @@ section! {
         user_claim: Arc<str> = WORD.default(user_default),
         /// Claim with the groups of the user. A dot selects a nested claim: `realm_access.roles`.
         groups_claim: Arc<str> = WORD.default("groups"),
-        /// Lets `user_claim = "email"` use an address that has neither `email_verified` nor `xms_edov`. Set it only if
-        /// users cannot choose their address at the provider.
+        /// Lets `user_claim = "email"` use an address that has neither `email_verified` nor `xms_edov`, and another
+        /// `user_claim` repeat an unverified address. Set it only if users cannot choose their address at the provider.
         trust_email: bool = Bool.default(false),
         /// The `[[tls]]` profile for connections to URLs with `https://`.
         tls: Option<TlsName> = TlsName::SETTING.optional("the CA certificates of the system").refers_to(&["tls"]),

@@ -160,6 +160,41 @@ fn with_a_provider_the_roles_of_the_dashboard_name_groups() {
 }
 
 #[test]
+fn an_unverified_address_reaches_no_application_and_matches_no_user() {
+    let provider = Provider::start();
+    let route =
+        "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', users = '*@corp.test', groups = 'staff' }";
+    let site = provider.site(("", "user_claim = 'email'"), route);
+
+    for (user, in_token, in_userinfo, expected) in [
+        ("a", json!(true), Value::Null, ("a@corp.test", Some("a@corp.test"))),
+        ("b", Value::Null, Value::Null, ("b@corp.test", Some("b@corp.test"))),
+        ("c", json!(false), Value::Null, ("c", None)),
+        ("d", Value::Null, json!(false), ("d", None)),
+    ] {
+        let email = format!("{user}@corp.test");
+        let userinfo = json!({ "sub": user, "email": email, "email_verified": in_userinfo });
+        provider.set("/userinfo", &userinfo);
+
+        for (group, may_pass) in [("staff", true), ("guests", expected.1.is_some())] {
+            let claims = json!({
+                "sub": user, "preferred_username": email, "email": email, "email_verified": in_token, "groups": [group],
+            });
+            let page = site.get(0, "/page", &provider.log_in(&site, &claims));
+            assert_eq!(page.status, if may_pass { 200 } else { 403 }, "{claims}");
+        }
+        let seen = site.seen("/page");
+        assert_eq!(
+            (seen.field("remote-user"), seen.field("remote-email")),
+            (Some(expected.0), expected.1)
+        );
+    }
+
+    let token = provider.bearer(&json!({ "sub": "saml|e@corp.test", "email": "e@corp.test", "email_verified": false }));
+    assert_eq!(site.get(0, "/", &token).status, 403);
+}
+
+#[test]
 fn only_verified_addresses_are_names_and_refusals_say_why() {
     let provider = Provider::start();
     let keys = ("user_claim = 'email'", "user_claim = 'email'\ntrust_email = true");
@@ -449,6 +484,7 @@ fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
     let mut site = provider.site_with_peers(2, ("", ""), route);
     let status_at = |site: &Site, peer: usize, sub: &str, name: &str| {
         let claims = json!({ "sub": sub, "preferred_username": name, "email": "a@corp.test", "groups": ["all"] });
+        provider.set("/userinfo", &json!({ "sub": sub }));
         let (callback, pending) = provider.begin(site, &claims);
         site.get(peer, &format!("{callback}&code=c"), &pending).status
     };
