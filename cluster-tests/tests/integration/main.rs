@@ -15,6 +15,7 @@ mod catalog_cli;
 mod catalog_edits;
 mod catalog_text;
 mod checks;
+mod child_environment;
 mod compression;
 mod damaged;
 mod demo;

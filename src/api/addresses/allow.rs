@@ -17,6 +17,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::api::client::address::ApiAddress;
+use crate::api::client::child_process::command_without_credentials;
 use crate::api::client::{ApiConnection, CliError, RequestArgs, report_progress};
 use crate::api::membership::is_peer_ready;
 
@@ -195,7 +196,7 @@ async fn read_property(name: &str) -> Result<String, CliError> {
 
 /// Runs `systemctl`, and returns its output.
 async fn run_systemctl(arguments: &[&str]) -> Result<String, CliError> {
-    let mut command = Command::new("systemctl");
+    let mut command = Command::from(command_without_credentials("systemctl"));
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
 
     let why = match timeout(SYSTEMCTL_MAX, command.output()).await {

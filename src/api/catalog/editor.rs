@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -11,6 +10,7 @@ use signal_hook::consts::SIGINT;
 use signal_hook::flag::register_conditional_default;
 
 use crate::api::client::CliError;
+use crate::api::client::child_process::command_without_credentials;
 use crate::config;
 
 /// Shell code for the editor of a user who has chosen none.
@@ -45,7 +45,7 @@ impl TextEditor {
 
     /// Opens a file, and blocks until the editor has ended.
     pub(super) fn open(&self, file: &Path) -> Result<(), CliError> {
-        let mut shell = Command::new("/bin/sh");
+        let mut shell = command_without_credentials("/bin/sh");
         shell
             .arg("-c")
             .arg(format!("trap : INT; {} \"$@\"", self.command))

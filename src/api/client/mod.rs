@@ -6,6 +6,7 @@
 pub(crate) mod address;
 pub(crate) mod any_request;
 pub(crate) mod call;
+pub(crate) mod child_process;
 pub(crate) mod connection;
 pub(crate) mod contexts;
 pub(crate) mod error;

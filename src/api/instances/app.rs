@@ -10,6 +10,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::sleep;
 
+use crate::api::client::child_process::command_without_credentials;
 use crate::signals::StopSignals;
 
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -25,9 +26,8 @@ pub(crate) struct App {
 impl App {
     pub(crate) fn start(program: &OsStr, arguments: &[OsString]) -> io::Result<Self> {
         // In a process group of its own, the app does not get the Ctrl-C that begins its drain.
-        let child = Command::new(program)
+        let child = Command::from(command_without_credentials(program))
             .args(arguments)
-            .env_remove("EVENKEEL_TOKEN")
             .process_group(0)
             .spawn()?;
         let id = child

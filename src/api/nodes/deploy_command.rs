@@ -27,6 +27,7 @@ use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, DrainResponse, UndrainNode};
 use super::drain_command::wait_until_drained;
 use super::{GetNode, ListNodes, NodeResponse};
 use crate::api::cache::PurgeCache;
+use crate::api::client::child_process::command_without_credentials;
 use crate::api::client::{ApiCallError, CliError, RequestArgs, format_count, format_duration, report_progress};
 use crate::api::operation::{is_same_address, join_values};
 use crate::api::pools::{GetPool, PoolResponse};
@@ -615,7 +616,7 @@ impl DeployArgs {
 
     /// Runs the user's command for a drained node, and waits for its end. Fails unless the command succeeds.
     async fn run_command(&self, node: &NodeResponse, deployment: &mut Deployment) -> Result<(), CliError> {
-        let mut command = Command::new(&self.command[0]);
+        let mut command = Command::from(command_without_credentials(&self.command[0]));
         command.args(&self.command[1..]).envs(variables(node)?);
         if self.request.json {
             command.stdout(io::stderr());
