@@ -1,8 +1,8 @@
 //! Addresses of nodes, as users write them.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -26,6 +26,29 @@ impl Host {
         match self {
             Self::Name(name) if name.starts_with('/') => Some(Path::new(&**name)),
             _ => None,
+        }
+    }
+
+    /// Returns one spelling for the hosts that may be the same server, as far as that is known without a lookup.
+    fn to_canonical(&self) -> Self {
+        const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+        match self {
+            Self::Ip(ip) => {
+                let ip = ip.to_canonical();
+                // A server usually listens at both loopback addresses, and a connection to 0.0.0.0 arrives there too.
+                let is_local = ip.is_unspecified() || ip == IpAddr::V6(Ipv6Addr::LOCALHOST);
+                Self::Ip(if is_local { LOCAL } else { ip })
+            }
+            // `/run//./app.sock` becomes `/run/app.sock`.
+            Self::Name(path) if self.socket_path().is_some() => {
+                let path: PathBuf = Path::new(&**path).components().collect();
+                Self::Name(Arc::from(&*path.to_string_lossy()))
+            }
+            Self::Name(name) => match name.strip_suffix('.').unwrap_or(name) {
+                "localhost" => Self::Ip(LOCAL),
+                name => Self::Name(Arc::from(name)),
+            },
         }
     }
 }
@@ -130,6 +153,12 @@ impl NodeAddress {
             Host::Name(name) if self.port == 0 => service_domain(name),
             _ => None,
         }
+    }
+
+    /// Returns the host and the port in a form that is equal for all spellings of one server: `localhost:80`,
+    /// `127.0.0.1:80` and `[::1]:80`, or `web.internal:80` and `web.internal.:80`.
+    pub fn server(&self) -> (Host, u16) {
+        (self.host.to_canonical(), self.port)
     }
 
     /// Returns the value of a `Host` header for this node. The port is left out if the scheme implies it.

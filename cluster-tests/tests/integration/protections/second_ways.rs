@@ -133,6 +133,77 @@ fn second_ways_are_told_from_exceptions_and_block_lists() {
 }
 
 #[test]
+fn a_second_way_that_needs_the_conditions_of_several_routes_is_found() {
+    let peer = start("");
+    let crm = site(
+        "crm.test",
+        &["pool = 'crm'", &format!("path = [{{ path = '/team', {LOGIN} }}]")],
+    );
+    let copy = |name: &str, when: &str, then: &str| route(name, &format!("host = 'copy.test', {when}"), then);
+    let gate = |name: &str, exception: &str| copy(name, &format!("not.{exception}"), "refuse = 403");
+    let beta = copy("beta", "header.name = 'x-beta'", "pool = 'crm'");
+    let team = "path = ['/team', '/team/*']";
+    let login_with_exception = |host: &str| {
+        let when = format!("host = '{host}', not.header.name = 'x-app'");
+        route(host, &when, LOGIN) + &route(&format!("{host}-pool"), &format!("host = '{host}'"), "pool = 'crm'")
+    };
+
+    for way in [
+        gate("a", "header.name = 'x-a'") + &beta,
+        gate("a", "query.name = 'a'") + &gate("b", "query.name = 'b'") + &gate("c", "cookie.name = 'c'") + &beta,
+        copy("login", &format!("{team}, not.header.name = 'x-app'"), LOGIN) + &beta,
+        copy("old", "not.cookie.name = 'new'", "pool = 'other'") + &beta,
+        copy(
+            "both",
+            "header.name = 'x-a', any = [{ cookie.name = 'b' }]",
+            "pool = 'crm'",
+        ),
+        copy(
+            "alias",
+            "query.name = 'a'",
+            "rewrite = { prefix = '/hooks/', to = '/team/' }",
+        ) + &copy("hooks", "path = '/hooks/*', query.name = 'b'", "pool = 'crm'"),
+    ] {
+        let result = apply(&peer, "--dry-run", &format!("{POOLS}{crm}{way}"));
+        assert!(
+            result
+                .as_ref()
+                .is_err_and(|error| error.contains("copy.test/") && error.contains("avoids the login")),
+            "{way}{result:?}"
+        );
+    }
+
+    for catalog in [
+        crm + &gate("a", "header.name = 'x-a'") + &copy("login", team, LOGIN) + &beta,
+        login_with_exception("crm.test") + &login_with_exception("copy.test"),
+        copy("login", "header.name = 'x-admin'", LOGIN) + &beta,
+    ] {
+        let result = apply(&peer, "--dry-run", &format!("{POOLS}{catalog}"));
+        assert!(result.is_ok(), "{catalog}{result:?}");
+    }
+}
+
+#[test]
+fn all_spellings_of_an_address_are_one_node() {
+    let peer = start("");
+    for (one, other, is_same) in [
+        ("localhost:9", "[::1]:9", true),
+        ("LOCALHOST.:9", "[::ffff:127.0.0.1]:9", true),
+        ("crm.invalid:9", "CRM.invalid.:9", true),
+        ("unix:/nowhere/crm.sock", "unix:/nowhere/.//crm.sock", true),
+        ("localhost:9", "127.0.0.2:9", false),
+        ("localhost:9", "[::1]:10", false),
+    ] {
+        let nodes = |address: &str| format!("nodes = ['{address}']");
+        let sites = site("crm.test", &[&nodes(one), LOGIN]) + &site("copy.test", &[&nodes(other)]);
+        match apply(&peer, "--dry-run", &sites) {
+            Ok(output) => assert!(!is_same, "{one} {other}: {output}"),
+            Err(error) => assert!(is_same && error.contains("second way"), "{one} {other}: {error}"),
+        }
+    }
+}
+
+#[test]
 fn client_certificates_protect_what_their_listener_is_for() {
     let folder = tempfile::tempdir().unwrap();
     let ca = Authority::new().write(folder.path());
@@ -229,10 +300,13 @@ fn the_search_finishes_for_a_thousand_sites() {
         .map(|number| site(&format!("s{number}.test"), &keys))
         .collect();
 
+    let for_all_hosts = route("gate", "not.header.name = 'x-cdn'", "refuse = 403")
+        + &route("beta", "cookie.name = 'beta'", "pool = 'other'");
+
     let error = apply(
         &peer,
         "--dry-run",
-        &format!("{POOLS}{sites}{}", site("z.test", &keys[..1])),
+        &format!("{POOLS}{for_all_hosts}{sites}{}", site("z.test", &keys[..1])),
     )
     .unwrap_err();
     assert!(

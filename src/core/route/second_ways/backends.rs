@@ -21,21 +21,15 @@ pub(super) struct Backends<'a> {
 /// A node address in a form that is equal for the same server.
 #[derive(Clone, Eq, Hash, PartialEq)]
 struct Endpoint<'a> {
-    host: Host,
-    port: u16,
+    server: (Host, u16),
     /// Each private region has addresses of its own.
     network: Option<&'a RegionName>,
 }
 
 impl<'a> Endpoint<'a> {
     fn new(catalog: &Catalog, node: &'a Node) -> Self {
-        let host = match &node.address.host {
-            Host::Name(name) if &**name == "localhost" => Host::Ip([127, 0, 0, 1].into()),
-            host => host.clone(),
-        };
         Self {
-            host,
-            port: node.address.port,
+            server: node.address.server(),
             network: node.region.as_ref().filter(|region| catalog.is_private(region)),
         }
     }

@@ -7,18 +7,12 @@ use memchr::memmem;
 use super::super::glob::matches_pattern;
 use super::super::path;
 use super::super::table::Table;
+use super::wishes::Wishes;
 use super::{Entrance, OTHER_HOST};
 use crate::model::{ANY_PAGE, Conditions, HostPattern, Method, Rewrite, Route};
 
 /// Maximum number of endings such as `.php` that are tried below each path.
 const ENDINGS_MAX: usize = 16;
-
-/// Conditions other than the listener, the host and the path, which a client meets on purpose.
-#[derive(Clone, Copy)]
-pub(super) struct Wish<'a> {
-    pub(super) when: &'a Conditions,
-    pub(super) route: &'a Route,
-}
 
 /// The requests that are worth trying for one host.
 pub(super) struct HostExamples<'a> {
@@ -26,7 +20,7 @@ pub(super) struct HostExamples<'a> {
     pub(super) is_server_name: bool,
     /// True if all requests for the host are an intended second way.
     pub(super) is_second_way: bool,
-    pub(super) wishes: Vec<Wish<'a>>,
+    pub(super) wishes: Wishes<'a>,
     /// The rewrites in their order, each with whether its route is final.
     pub(super) rewrites: Vec<(&'a Rewrite, bool)>,
     methods: BTreeSet<&'a str>,
@@ -54,7 +48,7 @@ impl<'a> HostExamples<'a> {
             name,
             is_server_name: false,
             is_second_way: false,
-            wishes: Vec::new(),
+            wishes: Wishes::default(),
             rewrites: Vec::new(),
             methods: BTreeSet::from(["GET"]),
             paths: BTreeSet::from([b"/".to_vec(), format!("/{ANY_PAGE}").into_bytes()]),
@@ -115,7 +109,7 @@ impl<'a> HostExamples<'a> {
             }
         }
 
-        self.add_wishes(route);
+        self.wishes.add_route(route);
 
         // Below `/admin/` there are pages, even if an expression names only that beginning.
         let folders = paths.iter().filter(|path| path.ends_with(b"/"));
@@ -125,22 +119,6 @@ impl<'a> HostExamples<'a> {
         paths.extend(pages);
         paths.retain(|example| !path::has_dot_segments(example) && memmem::find(example, b"//").is_none());
         paths
-    }
-
-    /// A client wants to match the routes that serve it, and to be an exception of those that refuse it.
-    fn add_wishes(&mut self, route: &'a Route) {
-        let when = &route.when;
-        let wanted: Vec<&Conditions> = if route.then.rejects() {
-            when.not.iter().filter(|when| when.clients.is_empty()).collect()
-        } else {
-            when.any.iter().chain([when]).collect()
-        };
-
-        // A token is a credential, which strangers do not have.
-        let possible = wanted
-            .into_iter()
-            .filter(|when| when.selects_visitors() && when.claims.is_empty());
-        self.wishes.extend(possible.map(|when| Wish { when, route }));
     }
 
     /// Returns each method with each path.

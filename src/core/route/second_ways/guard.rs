@@ -2,7 +2,8 @@
 
 use super::super::compare::is_range_within;
 use super::super::glob;
-use crate::model::{ClientPattern, ExternalAuth, Login, Route, TextPattern};
+use super::wishes::find_exceptions;
+use crate::model::{ClientPattern, Conditions, ExternalAuth, Login, Route, TextPattern};
 
 /// The kind of a protection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -89,8 +90,13 @@ impl<'a> Guard<'a> {
         }
     }
 
+    /// Returns the conditions under which its route lets visitors pass.
+    pub(super) fn exceptions(&self) -> Vec<&'a Conditions> {
+        self.route.map(|route| find_exceptions(&route.when)).unwrap_or_default()
+    }
+
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.rule == other.rule
+        self.rule == other.rule && self.exceptions() == other.exceptions()
     }
 
     /// Returns true if this lets nobody pass whom `other` stops.

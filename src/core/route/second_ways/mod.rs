@@ -1,15 +1,19 @@
 //! Finds *second ways*: requests that reach a node address or a folder without the protections that the same path has
 //! there on another way.
 //!
-//! The search makes requests of a stranger from the hosts, paths and other conditions of the routes (`examples.rs`), and
-//! routes them with the code of the data plane (`probe.rs`). So each finding consists of two real requests. First it
-//! learns which backends (`backends.rs`) each way reaches. Then it asks for each path of a protected backend on all ways
-//! to that backend, and compares their guards (`guard.rs`). Sites that share no backend are never compared.
+//! The search makes requests of a stranger from the hosts, paths and other conditions of the routes (`examples.rs`,
+//! `wishes.rs`), combines them (`visits.rs`), and routes them with the code of the data plane (`probe.rs`). So each
+//! finding consists of two real requests.
+//!
+//! First it learns which backends (`backends.rs`) each way reaches. Then it asks for each path of a protected backend on
+//! all ways to that backend, and compares their guards (`guard.rs`). Sites that share no backend are never compared.
 
 mod backends;
 mod examples;
 mod guard;
 mod probe;
+mod visits;
+mod wishes;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -18,12 +22,12 @@ use self::backends::{BackendId, Backends};
 use self::examples::{HostExamples, example_hosts, with_endings};
 use self::guard::Guard;
 pub use self::guard::GuardKind;
-use self::probe::Visit;
+use self::visits::Visit;
 use super::path;
 use super::protections::HttpsListener;
 use super::rewrites::find_sources;
 use super::table::{HostRoutes, Table};
-use crate::model::{Catalog, FolderName, ListenerName, PoolName, Route, Scheme};
+use crate::model::{Catalog, Conditions, FolderName, ListenerName, PoolName, Route, Scheme};
 
 /// Stands for the hosts that no route names.
 pub const OTHER_HOST: &str = "other-host.invalid";
@@ -333,6 +337,9 @@ impl<'a> Search<'a> {
                 if is_exact || open.guards.iter().any(|own| own.covers(guard)) || !findings.has_room(open.way) {
                     continue;
                 }
+                if self.is_exception(open, guard, protected) {
+                    continue;
+                }
                 if !reported.insert((open.way, open.end.map(|route| &route.name), number)) {
                     continue;
                 }
@@ -347,6 +354,17 @@ impl<'a> Search<'a> {
                 });
             }
         }
+    }
+
+    /// Returns true if the `open` request lacks a guard only because the guard itself lets such requests pass.
+    fn is_exception(&self, open: &Visit<'a>, guard: &Guard<'a>, protected: &Visit<'a>) -> bool {
+        let is_same_host = self.ways[open.way].host == self.ways[protected.way].host;
+        let is_made_by_guard = |used: &&Conditions| {
+            let made = guard.exceptions();
+            // The exceptions of two routes of one host may overlap without being equal.
+            made.contains(used) || (is_same_host && !made.is_empty())
+        };
+        open.exceptions.iter().any(is_made_by_guard)
     }
 
     fn describe(&self, visit: &Visit<'a>) -> ExampleRequest<'a> {

@@ -9,45 +9,19 @@ use super::super::path;
 use super::super::protections::{ListenerRequest, Pools, RoutedRequest, find_pool};
 use super::super::rewrites::served_path;
 use super::super::table::{RouteDecision, RouteEntry, Table};
-use super::backends::{BackendId, Backends};
+use super::backends::Backends;
 use super::guard::Guard;
+use super::visits::{Example, Reached, Visit};
+use super::wishes::Wish;
 use super::{Entrance, OTHER_HOST, Search};
 use crate::model::{
-    ClientPattern, Conditions, FinalAction, ListName, ListenerName, NamedMatcher, NodeId, PoolName, RegionName, Route,
-    Scheme, TextPattern,
+    ClientPattern, Conditions, FinalAction, ListName, ListenerName, NamedMatcher, NodeId, PoolName, RegionName, Scheme,
+    TextPattern,
 };
 use crate::sys::Rng;
 
 /// An address from the range for benchmarks (RFC 2544), which nobody permits on purpose.
 const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 19, 255, 77));
-
-/// A request that reaches a backend if it passes its guards.
-#[derive(Clone)]
-pub(super) struct Visit<'a> {
-    pub(super) way: usize,
-    pub(super) method: &'a str,
-    pub(super) client_path: Vec<u8>,
-    pub(super) end: Option<&'a Route>,
-    pub(super) guards: Vec<Guard<'a>>,
-    pub(super) reaches: Vec<Reached>,
-    /// True if its guards show how the operator wants this path of the backend to be protected.
-    pub(super) shows_intent: bool,
-    /// False if the operator has decided that it needs no further guards.
-    pub(super) can_be_open: bool,
-    /// True if it reaches the path only with other capitals.
-    pub(super) is_respelled: bool,
-}
-
-/// A path at a backend.
-#[derive(Clone)]
-pub(super) struct Reached {
-    pub(super) backend: BackendId,
-    pub(super) subfolder: Vec<u8>,
-    /// The whole path, with the subfolder.
-    pub(super) path: Vec<u8>,
-    /// True for the file that is sent in place of a missing one.
-    pub(super) is_substitute: bool,
-}
 
 /// The properties of a request or a connection.
 #[derive(Clone, Copy)]
@@ -56,7 +30,15 @@ struct Probe<'p> {
     host: &'p str,
     /// `None` for a connection.
     head: Option<RequestTarget<'p>>,
-    wish: Option<&'p Conditions>,
+    /// The conditions that it meets on purpose.
+    wanted: &'p [&'p Conditions],
+}
+
+impl Probe<'_> {
+    /// Returns the innermost condition on the address of the client.
+    fn wanted_client(&self) -> Option<&ClientPattern> {
+        self.wanted.iter().rev().find_map(|when| when.clients.first())
+    }
 }
 
 /// The pools of a catalog, for requests at one entrance.
@@ -71,7 +53,7 @@ pub(super) fn is_passed_through(table: &Table, entrance: &Entrance, host: &str) 
         entrance,
         host,
         head: None,
-        wish: None,
+        wanted: &[],
     };
     let decision = table
         .find_past_rejections(&connection, &mut Rng::from_seed(0))
@@ -80,70 +62,62 @@ pub(super) fn is_passed_through(table: &Table, entrance: &Entrance, host: &str) 
 }
 
 impl<'a> Search<'a> {
-    /// Returns the visit of a plain request, and those that another route serves because of a wish.
-    pub(super) fn visit(&self, way: usize, method: &'a str, client_path: &[u8]) -> Vec<Visit<'a>> {
-        let wishes = &self.hosts[self.ways[way].host].wishes;
-        let plain = self.send(way, method, client_path, None);
-        let plain_end = plain.as_ref().map(|visit| visit.end.map(|route| &route.name));
+    /// Routes a request that meets these wishes. Returns its routes, and its visit if it reaches a backend.
+    pub(super) fn send(&self, example: Example<'a, '_>, wishes: &[&Wish<'a>]) -> (RouteDecision, Option<Visit<'a>>) {
+        let Some(probes_left) = self.probes_left.get().checked_sub(1) else {
+            return (RouteDecision::default(), None);
+        };
+        self.probes_left.set(probes_left);
 
-        let mut visits = Vec::from_iter(plain);
-        for wish in wishes.iter().filter(|wish| wish.route.when.includes_path(client_path)) {
-            let Some(mut visit) = self.send(way, method, client_path, Some(wish.when)) else {
-                continue;
-            };
-            // On the same route, the wish has only met an exception that a protection makes itself.
-            if plain_end == Some(visit.end.map(|route| &route.name)) {
-                continue;
-            }
-
-            if !wish.when.clients.is_empty() {
-                // A route for some clients is an exception, or it is a protection if all others get nothing.
-                if plain_end.is_some() {
-                    continue;
-                }
-                visit.guards.push(Guard::for_clients(wish.route, &wish.when.clients));
-                visit.can_be_open = false;
-            }
-            visits.push(visit);
-        }
-        visits
-    }
-
-    fn send(&self, way: usize, method: &'a str, client_path: &[u8], wish: Option<&Conditions>) -> Option<Visit<'a>> {
-        self.probes_left.set(self.probes_left.get().checked_sub(1)?);
-
-        let entrance = self.ways[way].entrance;
-        let host = &self.hosts[self.ways[way].host].name;
-        let target = build_target(client_path, wish);
+        let way = &self.ways[example.way];
+        let host = &self.hosts[way.host].name;
+        let wanted: Vec<&Conditions> = wishes.iter().flat_map(|wish| &wish.groups).copied().collect();
+        let target = build_target(example.client_path, &wanted);
         let head = RequestTarget {
-            method: method.as_bytes(),
+            method: example.method.as_bytes(),
             authority: host.as_bytes(),
             target: &target,
-            path: client_path,
+            path: example.client_path,
         };
         let probe = Probe {
-            entrance,
+            entrance: way.entrance,
             host,
-            head: (!self.ways[way].is_connection).then_some(head),
-            wish,
+            head: (!way.is_connection).then_some(head),
+            wanted: &wanted,
         };
 
-        let rng = Rng::from_seed(0);
-        let decision = self.table.find_past_rejections(&probe, &mut rng.clone()).decision();
-        let served = served_path(&decision, client_path)?;
-        let pools = PoolsAt(entrance, &self.backends);
-        let mut reaches = self.find_reached(&decision, &pools, method, &served);
+        let decision = self
+            .table
+            .find_past_rejections(&probe, &mut Rng::from_seed(0))
+            .decision();
+        let mut visit = self.follow(example, &probe, &decision);
+        if let Some(visit) = &mut visit {
+            visit.exceptions.extend(wishes.iter().filter_map(|wish| wish.exception));
+        }
+        (decision, visit)
+    }
+
+    /// Finds what a routed request reaches, and its guards.
+    fn follow(&self, example: Example<'a, '_>, probe: &Probe<'_>, decision: &RouteDecision) -> Option<Visit<'a>> {
+        let Example {
+            way,
+            method,
+            client_path,
+        } = example;
+        let served = served_path(decision, client_path)?;
+        let pools = PoolsAt(probe.entrance, &self.backends);
+        let mut reaches = self.find_reached(decision, &pools, method, &served);
         if reaches.is_empty() {
             return None;
         }
 
         let request = RoutedRequest {
             table: self.table,
-            decision: &decision,
-            facts: &probe,
+            decision,
+            facts: probe,
             target: &path::to_encoded(&served),
             pools: &pools,
-            rng: &rng,
+            rng: &Rng::from_seed(0),
         };
         let missing = request.find_missing_protections();
         let added = missing.of_request.iter().map(|protection| &protection.entry);
@@ -153,7 +127,7 @@ impl<'a> Search<'a> {
             .chain(added)
             .flat_map(|entry| Guard::from_route(route_of(entry)))
             .collect();
-        guards.extend(self.find_certificate_guard(&probe, &decision));
+        guards.extend(self.find_certificate_guard(probe, decision));
 
         // The data plane protects such a substitute itself.
         reaches.retain(|reached| !reached.is_substitute || missing.of_fallback.is_empty());
@@ -164,6 +138,7 @@ impl<'a> Search<'a> {
             end: decision.end.as_deref().map(route_of),
             guards,
             reaches,
+            exceptions: Vec::new(),
             shows_intent: true,
             can_be_open: !decision.is_second_way(),
             is_respelled: false,
@@ -245,10 +220,11 @@ fn is_hidden(file: &[u8]) -> bool {
     rest.windows(2).any(|pair| pair == b"/.")
 }
 
-fn build_target(client_path: &[u8], wish: Option<&Conditions>) -> Vec<u8> {
+fn build_target(client_path: &[u8], wanted: &[&Conditions]) -> Vec<u8> {
     let mut target = path::to_encoded(client_path);
-    if let Some(query) = wish.and_then(|when| when.queries.first()) {
-        target.extend_from_slice(format!("?{}={}", query.name, example_value(query)).as_bytes());
+    for (number, query) in wanted.iter().filter_map(|when| when.queries.first()).enumerate() {
+        target.push(if number == 0 { b'?' } else { b'&' });
+        target.extend_from_slice(format!("{}={}", query.name, example_value(query)).as_bytes());
     }
     target
 }
@@ -277,18 +253,18 @@ impl RequestFacts for Probe<'_> {
     }
 
     fn client(&self) -> IpAddr {
-        match self.wish.and_then(|when| when.clients.first()) {
+        match self.wanted_client() {
             Some(ClientPattern::Range(range)) => range.address(),
             _ => STRANGER,
         }
     }
 
     fn is_listed(&self, list: &ListName) -> bool {
-        matches!(self.wish.and_then(|when| when.clients.first()), Some(ClientPattern::List(name)) if name == list)
+        matches!(self.wanted_client(), Some(ClientPattern::List(name)) if name == list)
     }
 
     fn region(&self) -> Option<&RegionName> {
-        self.wish?.regions.first()
+        self.wanted.iter().find_map(|when| when.regions.first())
     }
 
     fn now(&self) -> Timestamp {
@@ -296,8 +272,8 @@ impl RequestFacts for Probe<'_> {
     }
 
     fn assumed_chance(&self) -> Option<bool> {
-        let needs_luck = |when: &Conditions| when.share.is_some() || !when.times.is_empty();
-        Some(self.wish.is_some_and(needs_luck))
+        let needs_luck = |when: &&Conditions| when.share.is_some() || !when.times.is_empty();
+        Some(self.wanted.iter().any(needs_luck))
     }
 
     fn head(&self) -> Option<RequestTarget<'_>> {
@@ -305,15 +281,16 @@ impl RequestFacts for Probe<'_> {
     }
 
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
-        let Some(when) = self.wish else { return false };
-
-        let headers = when.headers.iter().filter(|header| header.name.as_str() == name);
-        let mut values: Vec<String> = headers.map(example_value).collect();
-        if name == "cookie" {
-            let cookies = when.cookies.iter();
-            values.extend(cookies.map(|cookie| format!("{}={}", cookie.name, example_value(cookie))));
-        } else if name == "user-agent" {
-            values.extend(when.user_agents.iter().map(ToString::to_string));
+        let mut values: Vec<String> = Vec::new();
+        for when in self.wanted {
+            let headers = when.headers.iter().filter(|header| header.name.as_str() == name);
+            values.extend(headers.map(example_value));
+            if name == "cookie" {
+                let cookies = when.cookies.iter();
+                values.extend(cookies.map(|cookie| format!("{}={}", cookie.name, example_value(cookie))));
+            } else if name == "user-agent" {
+                values.extend(when.user_agents.iter().map(ToString::to_string));
+            }
         }
         values.iter().any(|value| is_it(value.as_bytes()))
     }

@@ -393,10 +393,10 @@ impl Pools for ViewPools<'_> {
     fn share_address(&self, one: &PoolName, other: &PoolName) -> bool {
         let addresses = |name| {
             let nodes = self.view.pool(name).into_iter().flat_map(|pool| &pool.settings().nodes);
-            nodes.map(|node| &node.address)
+            nodes.map(|node| node.address.server())
         };
         let of_other: HashSet<_> = addresses(other).collect();
-        addresses(one).any(|address| of_other.contains(address))
+        addresses(one).any(|address| of_other.contains(&address))
     }
 }
 
