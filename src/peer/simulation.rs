@@ -10,6 +10,7 @@ use evenkeel_control::certificates::CertificateHandle;
 use evenkeel_control::discovery::DiscoveryHandle;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::tokens::SharedTokens;
+use evenkeel_control::users::BoundNames;
 use evenkeel_core::login::Logins;
 use evenkeel_core::model::{DriverName, TrafficFailure};
 use evenkeel_core::sys::{DataFolder, SharedSockets};
@@ -30,6 +31,8 @@ pub struct SimulatedParts {
     pub suspects: mpsc::Sender<TrafficFailure>,
     /// The users who may log in.
     pub logins: Arc<Logins>,
+    /// The names that belong to accounts at OpenID providers.
+    pub bound_names: BoundNames,
     /// The API tokens that all peers share.
     pub tokens: SharedTokens,
     /// The keys that sign sessions.
@@ -82,6 +85,7 @@ impl Peer {
                 .unwrap_or_default(),
             suspects: self.data.suspects.clone(),
             logins: Arc::clone(&handles.users.logins),
+            bound_names: handles.users.bound_names().clone(),
             tokens: handles.tokens.clone(),
             cookie_keys: self.data.cookie_keys.clone(),
             certificates: handles.certificates.clone(),

@@ -20,6 +20,13 @@ const RELEASE_PRECEDENCE: u64 = 1 << 50;
 pub struct BoundNames(pub(super) SharedEntries);
 
 impl BoundNames {
+    /// Returns the accounts that have a name.
+    pub fn accounts(&self) -> Vec<ProviderAccount> {
+        let table = self.0.table();
+        let entries = table.with_prefix(BOUND_NAME_PREFIX);
+        entries.filter_map(|(_, entry)| read_owner(entry)).collect()
+    }
+
     /// Frees a name at all providers, for the next account that logs in with it. Returns `None` if it is not bound.
     pub async fn release(&self, name: &str) -> Option<Delivery> {
         let name = ProviderAccount::normalize_name(name);

@@ -4,9 +4,11 @@
 //! Each [`Subject`] has its clients and its invariants in one file.
 
 mod address;
+mod bound_names;
 mod catalog;
 mod certificates;
 mod changes;
+mod confirmations;
 mod imports;
 mod instances;
 mod limits;
@@ -169,6 +171,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<texts::AppliedTexts>::default(),
         Box::<tokens::Tokens>::default(),
         Box::<purges::Purges>::default(),
+        Box::<bound_names::BoundNames>::default(),
     ];
     (0..plan.peers).for_each(|peer| world.peers.start(peer));
     let mut run = Run {

@@ -8,9 +8,9 @@ use evenkeel_control::tokens::InvalidTokenError;
 use serde_json::{Value, json};
 use tokio::sync::oneshot::error::TryRecvError;
 
+use super::confirmations::{Confirmations, members_of};
 use super::{Phase, Subject, World};
 use crate::simulation::process::{PendingResponse, Process};
-use crate::simulation::setup::{peer_id, peer_number};
 
 const PATH: &str = "/api/v1/tokens";
 /// Number of names. With few of them, names are reused, also on both sides of a partition.
@@ -27,18 +27,6 @@ struct PendingTokenChange {
     /// The peers that were alive for that peer throughout the request.
     members: Vec<usize>,
     response: PendingResponse,
-}
-
-/// The peers that have confirmed that a change is on their disks, each with the time of the request.
-#[derive(Default)]
-struct Confirmations(BTreeMap<usize, Duration>);
-
-impl Confirmations {
-    fn is_on_disk(&self, world: &World<'_>, peer: usize) -> bool {
-        self.0
-            .get(&peer)
-            .is_some_and(|since| !world.peers.was_wiped_since(peer, *since))
-    }
 }
 
 /// A token whose secret the client has received.
@@ -172,19 +160,11 @@ impl Tokens {
     }
 
     fn record(&mut self, change: &PendingTokenChange, body: &Value) {
-        // The warnings name the peers whose disks are full.
-        let unconfirmed = format!("{} {}", body["unreached"], body["warnings"]);
-        let mut confirmations = BTreeMap::new();
-        for &peer in &change.members {
-            if !unconfirmed.contains(peer_id(peer).as_str()) {
-                confirmations.insert(peer, change.began);
-            }
-        }
-
+        let confirmations = Confirmations::from_response(body, &change.members, change.began);
         if change.is_revocation {
             let ids = body["ids"].to_string();
             for token in self.issued.iter_mut().filter(|token| ids.contains(&token.id)) {
-                token.revoked.0.extend(&confirmations);
+                token.revoked.add(&confirmations);
             }
             return;
         }
@@ -194,20 +174,11 @@ impl Tokens {
             name: field("name"),
             id: field("id"),
             secret: field("token"),
-            created: Confirmations(confirmations),
+            created: confirmations,
             may_be_revoked: self.revoking_at.get(&change.name).is_some_and(|at| *at >= change.began),
             ..IssuedToken::default()
         });
     }
-}
-
-fn members_of(process: &Process) -> Vec<usize> {
-    let state = process.parts.context.state.load();
-    state
-        .members
-        .iter()
-        .filter_map(|member| peer_number(&member.id))
-        .collect()
 }
 
 /// Returns true if the links work, and the peers have found each other again.
