@@ -28,6 +28,8 @@ pub(super) struct RestorePlan {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     removed_imports: Vec<String>,
     certificates: usize,
+    /// The number of names that are bound to their accounts at OpenID providers again.
+    bound_names: usize,
     #[serde(rename = "bans")]
     ban_count: usize,
 }
@@ -61,8 +63,7 @@ impl RestorePlan {
             }
             match secret.user_name() {
                 Some(user) => plan.add_user_if_different(user, secret, existing),
-                // A name that was released since, or has another owner, does not go back to its earlier account.
-                None if secret.name.starts_with(BOUND_NAME_PREFIX) && existing.is_some() => {}
+                None if secret.name.starts_with(BOUND_NAME_PREFIX) => plan.add_name_if_unknown(secret, existing),
                 None => plan.add_secret_if_preferred(secret, existing),
             }
         }
@@ -95,6 +96,14 @@ impl RestorePlan {
             Some(_) => return,
         }
         self.secrets.push(secret.clone());
+    }
+
+    /// Plans to bind a name again. One that was released since, or has another owner, stays as it is.
+    fn add_name_if_unknown(&mut self, secret: &BackupSecret, existing: Option<&BackupSecret>) {
+        if existing.is_none() {
+            self.bound_names += 1;
+            self.secrets.push(secret.clone());
+        }
     }
 
     /// Plans to restore an imported certificate in place of its removal. Nothing else can bring it back, while an
@@ -155,7 +164,11 @@ impl RestorePlan {
                 text += &format!("{change}: {}\n", names.join(", "));
             }
         }
-        for (kind, count) in [("certificates", self.certificates), ("bans", self.ban_count)] {
+        for (kind, count) in [
+            ("bound names", self.bound_names),
+            ("certificates", self.certificates),
+            ("bans", self.ban_count),
+        ] {
             if count > 0 {
                 text += &format!("+ {kind}: {count}\n");
             }

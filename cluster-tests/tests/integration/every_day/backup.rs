@@ -203,3 +203,41 @@ fn a_restored_cluster_sends_requests_where_the_saved_one_did() {
     output(&old.0, "undrain app-2");
     assert!(old.sudo(&format!("restore {file}")).out.contains("No changes"));
 }
+
+#[test]
+fn a_restored_limit_counts_where_it_did() {
+    // A settings file leaves a limit with such a burst without `count`, as version 0.3 has stored all.
+    let limits = [
+        ("stored", "rate = '40/s', burst = 2"),
+        ("new", "rate = '9/m'"),
+        ("own", "rate = '9/m', count = 'peer'"),
+    ];
+    let routes = limits.map(|(name, keys)| {
+        format!(
+            "[[route]]\nname = '{name}'\nwhen.path = '/{name}'\nthen.refuse = 404\nthen.rate_limit = {{ {keys} }}\n"
+        )
+    });
+    let old = Machine::start(&format!("{PORTS}{}", routes.concat()));
+    let new = Machine::start(&format!("catalog.follow_file = false\n{PORTS}"));
+    let counts_at = |machine: &Machine| {
+        limits.map(|(name, _)| {
+            let route = machine.0.json(&format!("/api/v1/routes/{name}"));
+            route["then"]["rate_limit"]["count"]
+                .as_str()
+                .unwrap_or("none")
+                .to_owned()
+        })
+    };
+    assert_eq!(counts_at(&old), ["none", "cluster", "peer"]);
+
+    let file = old.1.path().join("backup").display().to_string();
+    assert!(old.sudo(&format!("backup {file}")).status.success());
+    let restored = new.sudo(&format!("restore {file} --yes"));
+    assert!(restored.status.success(), "{restored:?}");
+    assert_eq!(counts_at(&new), ["peer", "cluster", "peer"]);
+
+    for machine in [&old, &new] {
+        let again = machine.sudo(&format!("restore {file} --yes"));
+        assert!(again.out.contains("No changes"), "{again:?}");
+    }
+}

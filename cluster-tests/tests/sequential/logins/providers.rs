@@ -2,6 +2,7 @@
 
 use cluster_tests::certificates::Authority;
 use cluster_tests::node::{Behavior, TestNode, Then};
+use cluster_tests::peer::evenkeel;
 use cluster_tests::raw::Response;
 use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
@@ -113,6 +114,13 @@ impl Provider {
             format!("/.evenkeel/callback?state={}", parameter("state=")),
             cookie_of(&response),
         )
+    }
+
+    /// Returns the status with which a peer finishes the login of an account with this name.
+    fn status_at(&self, site: &Site, peer: usize, sub: &str, name: &str) -> u16 {
+        self.set("/userinfo", &json!({ "sub": sub }));
+        let (callback, pending) = self.begin(site, &json!({ "sub": sub, "preferred_username": name }));
+        site.get(peer, &format!("{callback}&code=c"), &pending).status
     }
 
     /// Logs in, and returns the cookie of the session.
@@ -482,12 +490,7 @@ fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
     let provider = Provider::start();
     let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', users = ['cy', 'di@corp.test'] }";
     let mut site = provider.site_with_peers(2, ("", ""), route);
-    let status_at = |site: &Site, peer: usize, sub: &str, name: &str| {
-        let claims = json!({ "sub": sub, "preferred_username": name, "email": "a@corp.test", "groups": ["all"] });
-        provider.set("/userinfo", &json!({ "sub": sub }));
-        let (callback, pending) = provider.begin(site, &claims);
-        site.get(peer, &format!("{callback}&code=c"), &pending).status
-    };
+    let status_at = |site: &Site, peer: usize, sub: &str, name: &str| provider.status_at(site, peer, sub, name);
 
     assert_eq!(status_at(&site, 0, "1001", "cy"), 303);
     assert_eq!(status_at(&site, 0, "1002", "di@corp.test"), 303);
@@ -507,6 +510,38 @@ fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
     assert!(released.out.starts_with("Released cy"), "{released:?}");
     assert_eq!(
         [status_at(&site, 0, "1003", "cy"), status_at(&site, 0, "1001", "cy")],
+        [303, 403]
+    );
+}
+
+#[test]
+fn a_restore_binds_names_again_and_undoes_no_release() {
+    let provider = Provider::start();
+    let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', users = ['cy', 'di'] }";
+    let [old, new] = [(); 2].map(|()| provider.site(("", ""), route));
+    let sudo = |site: &Site, arguments: &[&str]| {
+        let socket = format!("unix:{}/commands.sock", site.loopback.data_folder(0).display());
+        let output = evenkeel(arguments, &[("EVENKEEL_API", &socket)]);
+        assert!(output.status.success(), "{output:?}");
+        output.out
+    };
+    let file = old.folder.path().join("backup").display().to_string();
+
+    assert_eq!(provider.status_at(&old, 0, "1001", "cy"), 303);
+    assert_eq!(provider.status_at(&old, 0, "1002", "di"), 303);
+    sudo(&old, &["backup", &file]);
+
+    let restored = sudo(&new, &["restore", &file, "--yes"]);
+    assert!(restored.contains("+ bound names: 2\n"), "{restored}");
+    assert_eq!(
+        ["1003", "1001"].map(|sub| provider.status_at(&new, 0, sub, "cy")),
+        [403, 303]
+    );
+
+    sudo(&new, &["users", "release", "di"]);
+    assert!(sudo(&new, &["restore", &file, "--yes"]).contains("No changes"));
+    assert_eq!(
+        ["1003", "1002"].map(|sub| provider.status_at(&new, 0, sub, "di")),
         [303, 403]
     );
 }
