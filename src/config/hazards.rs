@@ -9,7 +9,7 @@ use evenkeel_cluster::catalog::find_unclear_spares;
 use evenkeel_core::model::Hazard;
 use evenkeel_core::settings::DocumentReader;
 
-use super::{open_logins, second_ways};
+use super::{idle_protections, open_logins, second_ways};
 use crate::peer::PeerSettings;
 
 /// Each function finds one kind of hazard in the catalog of a peer. It reads nothing but these settings.
@@ -17,6 +17,7 @@ const DETECTORS: &[fn(&PeerSettings) -> Vec<Hazard>] = &[
     // Requests that avoid a login, a check, a list of clients, a refusal or client certificates.
     second_ways::find_open_ways,
     second_ways::find_skipped_protections,
+    idle_protections::find_idle_protections,
     |peer| open_logins::find_logins_for_everybody(&peer.catalog),
     |peer| find_unclear_spares(&peer.catalog),
 ];

@@ -27,6 +27,7 @@ pub(crate) mod fuzzing;
 mod geoip;
 mod hazards;
 mod hosts;
+mod idle_protections;
 mod listener_parts;
 mod loaded;
 mod missing_parts;

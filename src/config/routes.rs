@@ -119,8 +119,7 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, covering_rou
 /// Describes an earlier route that serves some of the requests which `route` refuses. For the routes that protect
 /// something, that is a second way.
 fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&ListenerName) -> bool) -> Option<String> {
-    let is_protection = route.guards_content() && !route.is_block_list();
-    if is_protection || !matches!(route.then.end, Some(FinalAction::Refuse(_))) {
+    if route.is_protection() || !matches!(route.then.end, Some(FinalAction::Refuse(_))) {
         return None;
     }
 

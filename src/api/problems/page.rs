@@ -132,9 +132,13 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
         (ProblemCode::ServerDown | ProblemCode::NoSpareServer, ..) => page("/ui/failover#servers", "Servers"),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool | ProblemCode::ListenerMissing, ..) => page("/ui/listeners", "Listeners"),
-        (ProblemCode::CatalogWarning | ProblemCode::SecondWay | ProblemCode::LoginWithoutUsers, ..) => {
-            page("/ui/routes", "Routes")
-        }
+        (
+            ProblemCode::CatalogWarning
+            | ProblemCode::SecondWay
+            | ProblemCode::IdleProtection
+            | ProblemCode::LoginWithoutUsers,
+            ..,
+        ) => page("/ui/routes", "Routes"),
         (_, _, Some(pool), _) => page_of_item("/ui/pools/", "Pool", pool.as_str()),
         (_, _, None, Some(region)) => page_of_item("/ui/regions/", "Region", region.as_str()),
         (ProblemCode::Alert, ..) => page("/ui/events", "Events"),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::peer::PeerSettings;
 
 /// Returns the listeners of this peer and the shared ones of all peers, each with each of its schemes.
-pub(super) fn find_entrances(peer: &PeerSettings) -> Vec<Entrance> {
+pub(in crate::config) fn find_entrances(peer: &PeerSettings) -> Vec<Entrance> {
     let mut shared: Vec<&SharedItem> = shared_items(peer, SharedKind::Listener).collect();
     let mut entrances = Vec::new();
 

@@ -7,7 +7,8 @@ use evenkeel_core::model::{Hazard, ListenerName, ProblemCode, Route};
 use evenkeel_core::route::second_ways::{ExampleRequest, GuardKind, OTHER_HOST, SecondWay, find_second_ways};
 use evenkeel_core::route::{EndSearch, Table};
 
-use self::entrances::{find_entrances, find_roots};
+pub(super) use self::entrances::find_entrances;
+use self::entrances::find_roots;
 use super::routes::find_earlier_destinations;
 use crate::peer::PeerSettings;
 
@@ -75,7 +76,8 @@ fn label(route: Option<&Route>, listener: &ListenerName) -> String {
     route.map_or_else(|| format!("listener \"{listener}\""), route_label)
 }
 
-fn route_label(route: &Route) -> String {
+/// Names the site that a route was made for, or else the route.
+pub(super) fn route_label(route: &Route) -> String {
     match &route.site {
         Some(site) => format!("site \"{site}\""),
         None => format!("route \"{}\"", route.name),
@@ -107,7 +109,7 @@ fn describe_request(example: &ExampleRequest<'_>) -> String {
 pub(super) fn find_skipped_protections(peer: &PeerSettings) -> Vec<Hazard> {
     // Sites and labels have their protections before their own destinations, and are not meant for other hosts.
     let is_written = |route: &Route| route.site.is_none() && !is_route_of_label(route);
-    let is_protection = |route: &&Route| is_written(route) && route.guards_content() && !route.is_block_list();
+    let is_protection = |route: &&Route| is_written(route) && route.is_protection();
     let protections: Vec<&Route> = peer.catalog.routes().iter().filter(is_protection).collect();
     if protections.is_empty() {
         return Vec::new();
@@ -133,7 +135,8 @@ pub(super) fn find_skipped_protections(peer: &PeerSettings) -> Vec<Hazard> {
 
 /// Returns true if an earlier route has the protection itself, or says that it needs none.
 fn is_decided(earlier: &Route, protection: &Route, peer: &PeerSettings) -> bool {
-    let (own, wanted) = (&earlier.then, &protection.then);
+    let own = &earlier.then;
+    let wanted = &protection.then;
     let has_same = !wanted.rejects()
         && (wanted.login.is_none() || wanted.login == own.login)
         && (wanted.check.is_none() || wanted.check == own.check);
@@ -146,7 +149,8 @@ fn is_decided(earlier: &Route, protection: &Route, peer: &PeerSettings) -> bool 
 }
 
 fn describe_skipped_protection(earlier: &Route, protection: &Route) -> Hazard {
-    let (key, owner) = (route_label(earlier), route_label(protection));
+    let key = route_label(earlier);
+    let owner = route_label(protection);
     Hazard {
         code: ProblemCode::SecondWay,
         identity: format!("{key} before {owner}"),

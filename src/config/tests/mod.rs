@@ -16,6 +16,7 @@ mod faults;
 mod flags;
 mod hostile;
 mod hosts;
+mod idle_protections;
 mod missing_parts;
 mod mistakes;
 mod short_forms;

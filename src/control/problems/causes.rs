@@ -40,6 +40,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::SecretsUnreadable => "saved users or certificates could not be read",
         Code::LoginWithoutUsers => "no user of a login has a password",
         Code::SecondWay => "clients can avoid a protection",
+        Code::IdleProtection => "a protection has no effect",
         Code::PasswordsMissing => "new passwords have not arrived",
         Code::LoginWithoutProvider => "the settings lack the provider of a login",
         Code::ProviderFailing => "the provider of a login fails",

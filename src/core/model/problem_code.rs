@@ -99,6 +99,7 @@ problem_codes! {
     PasswordsMissing = "passwords_missing",
     LoginsIgnored = "logins_ignored",
     LoginForEverybody = "login_for_everybody",
+    IdleProtection = "idle_protection",
     LoginWithoutProvider = "login_without_provider",
     ProviderFailing = "provider_failing",
     Maintenance = "maintenance",

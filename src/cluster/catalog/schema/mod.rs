@@ -9,7 +9,7 @@ mod warnings;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use evenkeel_core::model::{Catalog, CatalogError, CatalogParts, Route};
+use evenkeel_core::model::{Actions, Catalog, CatalogError, CatalogParts, FinalAction, Route};
 use evenkeel_core::settings::{
     DocumentError, DocumentReader, DocumentTable, Reference, SectionDescription, ValueOrigin, Warning, describe,
 };
@@ -94,14 +94,23 @@ pub fn build_catalog(reader: &mut DocumentReader, parts: CatalogParts) -> Option
 }
 
 /// Disables a route that contains keys of a newer version. Without one of its conditions, the route could match
-/// requests that it must not match.
+/// requests that it must not match. A protection refuses its requests instead, because they would pass without it.
 fn disable_if_incomplete(reader: &mut DocumentReader, route: &mut Route) {
     let place = format!("route \"{}\" ", route.name);
-    if reader.kept_keys.iter().any(|key| key.starts_with(&place)) {
-        route.enabled = false;
-        reader.warn(
-            place.trim_end(),
-            "the route is ignored, because this version does not support all of its settings",
-        );
+    if !reader.kept_keys.iter().any(|key| key.starts_with(&place)) {
+        return;
     }
+
+    let consequence = if route.enabled && route.is_protection() {
+        route.then = Actions {
+            end: Some(FinalAction::Refuse(503)),
+            ..Actions::default()
+        };
+        "its requests get 503"
+    } else {
+        route.enabled = false;
+        "the route is ignored"
+    };
+    let message = format!("{consequence}, because this version does not support all of its settings");
+    reader.warn(place.trim_end(), message);
 }

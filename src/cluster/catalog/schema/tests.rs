@@ -112,6 +112,22 @@ fn unknown_keys_are_kept_from_newer_peers_and_rejected_from_users() {
 }
 
 #[test]
+fn a_protection_with_a_key_of_a_later_version_refuses_its_requests() {
+    let newer = json!({ "route": [
+        { "name": "admin", "when": { "path": "/admin/*" }, "then": { "login": { "users": "ada" }, "later": true } },
+        { "name": "bots", "when": { "later": true }, "then": { "refuse": 403 } },
+    ] });
+    let catalog = read_catalog(&object(newer), UnknownKeys::Kept).unwrap().catalog;
+    let [admin, bots] = catalog.routes() else {
+        panic!("both routes are kept");
+    };
+
+    assert!(admin.enabled);
+    assert_eq!(admin.then.end, Some(evenkeel_core::model::FinalAction::Refuse(503)));
+    assert!(!bots.enabled, "without its condition, it would refuse everybody");
+}
+
+#[test]
 fn regions_servers_and_routes_are_read_without_warnings() {
     let ParsedCatalog { catalog, warnings, .. } = read_catalog(
         &object(json!({

@@ -43,12 +43,10 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         ..
     } = conditions;
 
-    // `/.*` looks like a regular expression, but is the right pattern for refusing hidden files such as `/.env`.
-    let is_intended = |path: &str| is_refused && matches_hidden_files(path);
     let regex_paths = paths
         .iter()
         .map(PathPattern::as_str)
-        .filter(|path| !is_intended(path) && looks_like_regex(path));
+        .filter(|path| is_mistaken_path(path, is_refused));
 
     let header_values = headers.iter().flat_map(|header| &header.values);
     let other_values = cookies.iter().chain(queries).flat_map(|condition| &condition.values);
@@ -78,6 +76,20 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         warnings.extend(explain_regexes(nested, is_refused));
     }
     warnings
+}
+
+/// Returns a path that looks like a regular expression, among those that select requests. `not` leaves requests out.
+pub(super) fn find_regex_path(conditions: &Conditions, is_refused: bool) -> Option<&str> {
+    let mut paths = conditions.paths.iter().map(PathPattern::as_str);
+    paths.find(|path| is_mistaken_path(path, is_refused)).or_else(|| {
+        let mut alternatives = conditions.any.iter();
+        alternatives.find_map(|nested| find_regex_path(nested, is_refused))
+    })
+}
+
+fn is_mistaken_path(path: &str, is_refused: bool) -> bool {
+    // `/.*` looks like a regular expression, but is the right pattern for refusing hidden files such as `/.env`.
+    looks_like_regex(path) && !(is_refused && matches_hidden_files(path))
 }
 
 /// Returns true for path patterns such as `/.*` and `/*/.*`, which match files whose names begin with a dot.

@@ -75,8 +75,11 @@ impl Route {
             self.then.end,
             None | Some(FinalAction::Answer(_) | FinalAction::Refuse(_))
         );
-        for message in mistaken_regex::explain_regexes(&self.when, is_refused) {
-            s.warn("when", message);
+        // In a protection, such a path is a hazard.
+        if self.find_mistaken_protected_path().is_none() {
+            for message in mistaken_regex::explain_regexes(&self.when, is_refused) {
+                s.warn("when", message);
+            }
         }
         if self.then.is_passthrough() {
             self.check_passthrough(s);
@@ -138,6 +141,19 @@ impl Route {
         let Self { when, then, .. } = self;
         let asks_for_user = (then.login.is_some() || then.check.is_some()) && then.dashboard.is_none();
         asks_for_user || (then.rejects() && (when.names_paths() || when.permits_clients()))
+    }
+
+    /// Returns true if the route guards content against everybody whom it does not permit, unlike a block list.
+    pub fn is_protection(&self) -> bool {
+        self.guards_content() && !self.is_block_list()
+    }
+
+    /// Returns a path of a protection that is probably meant as a regular expression, and so matches nothing.
+    pub fn find_mistaken_protected_path(&self) -> Option<&str> {
+        if !self.is_protection() {
+            return None;
+        }
+        mistaken_regex::find_regex_path(&self.when, self.then.rejects())
     }
 
     /// Returns true if the route refuses some visitors, and lets all others pass.

@@ -50,7 +50,7 @@ impl<'a> Guard<'a> {
 
     /// Returns the protections that a route has for the requests that match it.
     pub(super) fn from_route(route: &'a Route) -> Vec<Self> {
-        if !route.guards_content() || route.is_block_list() {
+        if !route.is_protection() {
             return Vec::new();
         }
 
