@@ -56,7 +56,7 @@ Not for containers: replace the container instead.")]
     /// List the latest failed and slow requests of all peers, with their causes
     Requests(requests::command::RequestsArgs),
     /// Update the nodes of a pool one after the other, without a failed request
-    Deploy(nodes::deploy_command::DeployArgs),
+    Deploy(nodes::deploy::DeployArgs),
     /// Let a site respond with 503 and a maintenance page for some time
     Maintenance(maintenance::command::MaintenanceArgs),
     /// Show the hits and misses of the cache, or purge it at all peers
@@ -166,7 +166,7 @@ impl Command {
             Self::Sites(request) => block_on(sites::command::sites(request, color)),
             Self::Requests(args) => block_on(requests::command::requests(args)),
             Self::Cache(args) => block_on(cache::command::cache(args, color)),
-            Self::Deploy(args) => block_on(nodes::deploy_command::deploy(args)),
+            Self::Deploy(args) => block_on(nodes::deploy::deploy(args)),
             Self::Maintenance(args) => block_on(maintenance::command::maintenance(args, color)),
             Self::Backup(args) => block_on(backup::command::backup(args)),
             Self::Restore(args) => block_on(backup::command::restore(args)),

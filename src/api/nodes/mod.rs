@@ -11,13 +11,7 @@ pub(crate) mod checks;
 pub(crate) mod command;
 pub(crate) mod counts;
 #[cfg(feature = "cli")]
-pub(crate) mod deploy_command;
-#[cfg(feature = "cli")]
-mod deploy_environment;
-#[cfg(feature = "cli")]
-mod deploy_interruption;
-#[cfg(feature = "cli")]
-mod deploy_responses;
+pub(crate) mod deploy;
 pub(crate) mod drain;
 #[cfg(feature = "cli")]
 pub(crate) mod drain_command;

@@ -5,8 +5,8 @@
 
 use evenkeel_core::model::{Host, NodeAddress};
 
-use super::NodeResponse;
 use crate::api::client::CliError;
+use crate::api::nodes::NodeResponse;
 
 /// Returns the environment of the command for a node, or an error if a value is not safe.
 pub(super) fn variables(node: &NodeResponse) -> Result<[(&'static str, String); 5], CliError> {

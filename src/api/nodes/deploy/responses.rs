@@ -8,8 +8,8 @@ use evenkeel_core::model::NodeId;
 use evenkeel_core::sys;
 use tokio::time::sleep;
 
-use super::checks::CheckNodes;
 use crate::api::client::ApiConnection;
+use crate::api::nodes::checks::CheckNodes;
 use crate::api::requests::counters::{ListCounters, PeerCounters};
 
 const READING_INTERVAL: Duration = Duration::from_secs(1);
