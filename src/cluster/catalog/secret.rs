@@ -90,7 +90,9 @@ fn visit_compared_credentials(conditions: Option<&mut Value>, visit: &mut dyn Fn
                 }
             }
         }
-        visit_compared_credentials(when.get_mut("not"), visit);
+        for key in ["any", "not"] {
+            visit_compared_credentials(when.get_mut(key), visit);
+        }
     }
 }
 
@@ -207,5 +209,15 @@ mod tests {
             };
             assert_eq!(faults[0].key, format!("shared.webhook \"ops\" {key}"));
         }
+    }
+
+    #[test]
+    fn credentials_in_nested_conditions_are_hidden() {
+        let token = |value: &str| serde_json::json!({ "header": { "name": "X-Deploy-Token", "value": value } });
+        let mut route = serde_json::json!({ "when": { "any": [token("first"), { "not": token("second") }] } });
+        visit_route_secrets(route.as_object_mut().unwrap(), &mut hide);
+
+        let shown = route.to_string();
+        assert!(!shown.contains("first") && !shown.contains("second"), "{shown}");
     }
 }
