@@ -80,7 +80,7 @@ const KEYS: [(&str, KeyUse, &str); 32] = [
     (
         "exact_paths",
         OfProtections,
-        "Lets `login`, `check`, `clients` and `refuse` of a path apply only to that spelling, and not with other \
+        "Lets `login`, `check`, `clients`, `refuse` and limits of a path apply only to that spelling, and not with other \
          capitals or another last slash.",
     ),
     (

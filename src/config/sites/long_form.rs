@@ -262,13 +262,7 @@ impl LongForm {
         {
             let when = scope.conditions_without(all_scopes, |inner| inner.table.get(key).is_some());
 
-            let is_limit = !matches!(key, "login" | "check");
-            let table = if is_limit {
-                scope.table()
-            } else {
-                scope.protection_table(all_scopes)
-            };
-            let mut then = table.value(key, value);
+            let mut then = scope.protection_table(all_scopes).value(key, value);
             if key == "login"
                 && let Some(roles) = &scope.site.dashboard
             {

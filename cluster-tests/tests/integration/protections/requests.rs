@@ -223,3 +223,38 @@ fn the_headers_of_a_check_are_removed_at_all_paths_of_its_site() {
     let fields = web.seen().requests.pop_back().unwrap().fields;
     assert!(fields.iter().any(|field| field.1 == "eve"), "another site keeps it");
 }
+
+#[test]
+fn other_capitals_and_a_last_slash_count_for_the_limit_of_a_path() {
+    let web = TestNode::start("web");
+    let peer = start(&format!(
+        r"
+        [[site]]
+        host = 'shop.test'
+        https = true
+        nodes = ['{web}']
+        path = [
+            {{ path = '= /signin', rate_limit = {{ rate = '1/h', burst = 3 }} }},
+            {{ path = '= /code', rate_limit = {{ rate = '1/h', burst = 1 }}, exact_paths = true }},
+            {{ path = '/team', rate_limit = {{ rate = '1/h', burst = 1 }}, login.users = 'ada' }},
+        ]
+        ",
+        web = web.address(),
+    ));
+
+    for (path, status) in [
+        ("/signin", 200),
+        ("/SignIn", 200),
+        ("/signin/", 200),
+        ("/SIGNIN/", 429),
+        ("/signin", 429),
+        ("/signing", 200),
+        ("/code", 200),
+        ("/Code", 200),
+        ("/code", 429),
+        ("/Team", 401),
+        ("/TEAM", 429),
+    ] {
+        assert_eq!(get(&peer, "shop.test", path, "").status, status, "{path}");
+    }
+}

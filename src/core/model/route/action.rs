@@ -82,8 +82,9 @@ section! {
         /// `X-Original-Method`, `X-Original-URI`, `X-Original-URL`, `X-Forwarded-Method` and `X-Forwarded-Uri` describe
         /// the original request. `request_headers` and `rewrite` do not apply to it.
         check: Option<ExternalAuth> = optional_table(ExternalAuth::read),
-        /// Lets `login`, `check`, `refuse` and an `answer` with an error apply only to the paths in `when` as they are
-        /// written. Otherwise those of `/admin` also apply to `/Admin` and `/admin/`, where nodes may serve the same page.
+        /// Lets `login`, `check`, `refuse`, limits and an `answer` with an error apply only to the paths in `when` as they
+        /// are written. Otherwise those of `/admin` also apply to `/Admin` and `/admin/`, where nodes may serve the same
+        /// page.
         exact_paths: bool = Bool.default(false).since(CatalogLevel::V0_4),
         /// Says that these requests are meant to reach their nodes or files without the protections that another host,
         /// path or listener has for them. See docs/manual/login.md.

@@ -60,7 +60,8 @@ pub struct Table {
     with_checked_fields: HostRoutes,
     /// The headers that any check sets.
     checked_fields: Vec<FieldName>,
-    spellings: Spellings,
+    protected_spellings: Spellings,
+    limited_spellings: Spellings,
     has_passthrough: bool,
     has_protections: bool,
     /// The headers in which logins name the user; empty if no route has a login.
@@ -124,17 +125,30 @@ impl RouteEntry {
     /// Returns the route with only its login and its check, for requests that must not get its other settings.
     #[must_use]
     pub fn to_protection(&self) -> Self {
+        self.with_only(Actions {
+            login: self.route.then.login.clone(),
+            check: self.route.then.check.clone(),
+            ..Actions::default()
+        })
+    }
+
+    /// Returns the route with only its limits, which keep their counters.
+    fn to_limits(&self) -> Self {
+        self.with_only(Actions {
+            rate_limit: self.route.then.rate_limit.clone(),
+            connection_limit: self.route.then.connection_limit.clone(),
+            ..Actions::default()
+        })
+    }
+
+    fn with_only(&self, then: Actions) -> Self {
         let route = Route {
             name: self.route.name.clone(),
             site: None,
             priority: self.route.priority,
             enabled: true,
             when: Conditions::default(),
-            then: Actions {
-                login: self.route.then.login.clone(),
-                check: self.route.then.check.clone(),
-                ..Actions::default()
-            },
+            then,
         };
         Self {
             route,
@@ -477,7 +491,8 @@ impl TableBuilder {
 
         let routes = self.entries.iter().map(|entry| &entry.route);
         let checked: HashSet<FieldName> = routes.flat_map(checked_fields).cloned().collect();
-        let spellings = Spellings::new(&self.entries, &mut self.checks);
+        let protected_spellings = Spellings::from_protections(&self.entries, &mut self.checks);
+        let limited_spellings = Spellings::from_limits(&self.entries, &mut self.checks);
 
         let by_listener = self.by_listener.into_iter().map(|(name, hosts)| (name, hosts.build()));
         Table {
@@ -485,7 +500,8 @@ impl TableBuilder {
             with_guards: HostRoutes::new(&self.entries, Route::guards_content),
             with_checked_fields: HostRoutes::new(&self.entries, |route| checked_fields(route).next().is_some()),
             checked_fields: checked.into_iter().collect(),
-            spellings,
+            protected_spellings,
+            limited_spellings,
             entries: self.entries.into(),
             headers: self.headers.into(),
             checks: self.checks.build(),

@@ -1,5 +1,5 @@
-//! Finds the protections that match a path with other capitals, or with or without its last slash. Express and ASP.NET
-//! serve the page `/metrics` at `/Metrics/` too.
+//! Finds the protections and limits that match a path with other capitals, or with or without its last slash. Express
+//! and ASP.NET serve the page `/metrics` at `/Metrics/` too.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,11 +35,28 @@ struct Literals {
 }
 
 impl Spellings {
-    pub(super) fn new(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder) -> Self {
+    pub(super) fn from_protections(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder) -> Self {
+        Self::new(entries, checks, |Route { when, then, .. }| {
+            let is_protection = then.protects() && then.dashboard.is_none() && !then.exact_paths;
+            // The clients that a route lets pass before a protection must not meet it at another spelling.
+            let lets_clients_pass = !when.clients.is_empty() && then.end.is_some();
+            is_protection || lets_clients_pass
+        })
+    }
+
+    pub(super) fn from_limits(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder) -> Self {
+        Self::new(entries, checks, |Route { then, .. }| {
+            (then.rate_limit.is_some() || then.connection_limit.is_some()) && !then.exact_paths
+        })
+    }
+
+    fn new(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder, is_wanted: fn(&Route) -> bool) -> Self {
         let mut index = HostIndexBuilder::default();
         let mut routes = Vec::new();
 
-        let wanted = entries.iter().filter(|entry| has_spellings(&entry.route));
+        let wanted = entries
+            .iter()
+            .filter(|entry| entry.route.when.names_paths() && is_wanted(&entry.route));
         for (number, entry) in (0u32..).zip(wanted) {
             let when = &entry.route.when;
             let is_host_indexed = choose_indexed_conditions(&entry.route).host;
@@ -59,13 +76,6 @@ impl Spellings {
             routes,
         }
     }
-}
-
-fn has_spellings(Route { when, then, .. }: &Route) -> bool {
-    let is_protection = then.protects() && then.dashboard.is_none() && !then.exact_paths;
-    // The clients that a route lets pass before a protection must not meet it at another spelling.
-    let lets_clients_pass = !when.clients.is_empty() && then.end.is_some();
-    when.names_paths() && (is_protection || lets_clients_pass)
 }
 
 /// Returns a pattern that matches all spellings in lower case: `/admin*` for `/Admin/*`. `None`: any path may be one.
@@ -148,8 +158,35 @@ impl Table {
         facts: &dyn RequestFacts,
         rng: &Rng,
     ) -> Vec<(&Arc<RouteEntry>, Vec<u8>)> {
+        let mut found = self.find_spellings(&self.protected_spellings, decision, facts, rng);
+        found.retain(|(entry, _)| entry.route.then.protects() && !entry.route.then.exact_paths);
+        found
+    }
+
+    /// Returns the limits of the other spellings of the request's path. Otherwise `/Login` would avoid those of `/login`.
+    #[inline]
+    pub fn find_limits_of_other_spellings(
+        &self,
+        decision: &RouteDecision,
+        facts: &dyn RequestFacts,
+        rng: &Rng,
+    ) -> Vec<Arc<RouteEntry>> {
+        if self.limited_spellings.routes.is_empty() {
+            return Vec::new();
+        }
+        let found = self.find_spellings(&self.limited_spellings, decision, facts, rng);
+        found.iter().map(|(entry, _)| Arc::new(entry.to_limits())).collect()
+    }
+
+    fn find_spellings(
+        &self,
+        wanted: &Spellings,
+        decision: &RouteDecision,
+        facts: &dyn RequestFacts,
+        rng: &Rng,
+    ) -> Vec<(&Arc<RouteEntry>, Vec<u8>)> {
         let mut found = Vec::new();
-        if self.spellings.index.is_empty() {
+        if wanted.index.is_empty() {
             return found;
         }
         let Some(head) = facts.head() else { return found };
@@ -161,9 +198,9 @@ impl Table {
         };
         let end = decision.end.as_ref().map_or(u32::MAX, |end| end.position);
 
-        let mut candidates = self.spellings.index.find_candidates(head.host(), &in_lower_case);
+        let mut candidates = wanted.index.find_candidates(head.host(), &in_lower_case);
         while let Some(number) = candidates.next() {
-            let route = &self.spellings.routes[number as usize];
+            let route = &wanted.routes[number as usize];
             if route.position >= end {
                 break;
             }
@@ -181,11 +218,8 @@ impl Table {
             };
 
             let entry = &self.entries[route.position as usize];
-            let then = &entry.route.then;
-            if then.protects() && !then.exact_paths {
-                found.push((entry, spelling));
-            }
-            if then.end.is_some() && !entry.route.when.clients.is_empty() {
+            found.push((entry, spelling));
+            if entry.route.then.end.is_some() && !entry.route.when.clients.is_empty() {
                 break;
             }
         }

@@ -201,9 +201,14 @@ impl RoutingResult {
             is_ambiguous: leaves_folder,
             ..Self::from_decision(decision)
         };
+        // These are added last, because a route that the decision already has adds no protection.
+        let limits = view
+            .routes()
+            .find_limits_of_other_spellings(&routed.decision, &facts, &rng_before);
         if view.routes().has_protections() {
             routed.complete_protections(view, &mut facts, sent_target, &rng_before);
         }
+        routed.decision.before.extend(limits);
 
         routed.target = target;
         routed.lacks_claims = facts.lacks_claims.get();
