@@ -396,3 +396,38 @@ fn uploads_arrive_whole_or_fail_on_a_small_or_read_only_disk() {
         assert_eq!(upload.finish().0, if is_writable { 200 } else { 502 });
     }
 }
+
+#[test]
+#[ignore = "system: needs root"]
+fn the_unfinished_uploads_of_one_client_leave_room_for_others() {
+    need::root();
+    let data = tempfile::tempdir().expect("a folder");
+    // 16 MiB beside the reserve and its margin.
+    let _disk = Disk::mount(data.path(), (1_024 + 32) * 1_024);
+    let node = TestNode::start("a");
+    let peer = Peer::start_file(
+        &format!(
+            r"
+            peer.data_dir = {folder:?}
+            api.listen = '127.0.0.1:0'
+            listener = [{{ name = 'web', listen = '127.0.0.1:0', pool = 'web', trusted_proxies = ['127.0.0.1'] }}]
+            pool = [{{ name = 'web', nodes = ['{address}'] }}]
+            ",
+            folder = data.path().join("peer"),
+            address = node.address(),
+        ),
+        &[],
+    );
+    let begin = |client: &str, bytes: u64| {
+        let mut upload = Upload::begin(&peer, "/digest", &format!("X-Forwarded-For: {client}\r\n{CHUNKED}"));
+        upload.send(bytes);
+        upload
+    };
+
+    let mut unfinished = [(); 4].map(|()| begin("192.0.2.1", 10_000_000));
+    begin("192.0.2.2", 2_000_000).assert_arrives();
+    assert_eq!(last_length(&node), Some(2_000_000));
+    for upload in &mut unfinished {
+        upload.assert_arrives();
+    }
+}

@@ -232,9 +232,10 @@ async fn move_to_disk(context: &ConnectionContext<'_>, exchange: &mut Exchange) 
         Length::Counted(length) => Some(length),
         Length::None | Length::Chunked | Length::UntilClose => None,
     };
-    let file = exchange
-        .upload_file
-        .get_or_insert_with(|| Box::new(UploadFile::new(&context.worker.buffer_disk)));
+    let file = exchange.upload_file.get_or_insert_with(|| {
+        let count = context.worker.shared.buffer_space.count_upload(exchange.routed.client);
+        Box::new(UploadFile::new(&context.worker.buffer_disk, count))
+    });
 
     file.append(exchange.upload.collected(), length).await?;
     exchange.body_memory.release();

@@ -1,4 +1,5 @@
-//! Limits the bytes that all workers of a peer have read ahead, in memory and on the disk together.
+//! Limits the bytes of responses that all workers of a peer have read ahead, in memory and on the disk together, and
+//! counts the bytes of uploads that each client has on the disk.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -16,13 +17,14 @@ const CLIENT_COUNTERS: u16 = 1_024;
 /// The folder for the files of a peer without a data folder. `/tmp` is often in memory.
 const TEMPORARY_FOLDER: &str = "/var/tmp";
 
-/// The space for the responses that a peer reads ahead.
+/// The space for the bodies that a peer reads ahead.
 #[derive(Debug)]
 pub struct BufferSpace {
     /// The folder for files.
     pub(super) folder: PathBuf,
     reserved: AtomicU64,
     reserved_by_client: Box<[AtomicU64]>,
+    uploaded_by_client: Box<[AtomicU64]>,
 }
 
 impl BufferSpace {
@@ -37,23 +39,66 @@ impl BufferSpace {
             },
             reserved: AtomicU64::new(0),
             reserved_by_client: (0..CLIENT_COUNTERS).map(|_| AtomicU64::new(0)).collect(),
+            uploaded_by_client: (0..CLIENT_COUNTERS).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
     /// Reserves space for a response to this client; `None` if that would exceed a limit.
     pub(in crate::http) fn reserve(self: &Arc<Self>, client: IpAddr, bytes: u64) -> Option<SpaceReservation> {
-        let hash = match client.to_canonical() {
-            IpAddr::V4(address) => hash_bytes(&address.octets()),
-            // One internet connection has all addresses that begin with the same 64 bits.
-            IpAddr::V6(address) => hash_bytes(&address.octets()[..8]),
-        };
-
         let mut reservation = SpaceReservation {
             space: Arc::clone(self),
-            counter: usize::try_from(hash % u64::from(CLIENT_COUNTERS)).unwrap_or_default(),
+            counter: counter_of(client),
             bytes: 0,
         };
         reservation.grow_to(bytes.max(1)).then_some(reservation)
+    }
+
+    /// Begins to count an upload of this client.
+    pub(in crate::http) fn count_upload(self: &Arc<Self>, client: IpAddr) -> UploadCount {
+        UploadCount {
+            space: Arc::clone(self),
+            counter: counter_of(client),
+            bytes: 0,
+        }
+    }
+}
+
+fn counter_of(client: IpAddr) -> usize {
+    let hash = match client.to_canonical() {
+        IpAddr::V4(address) => hash_bytes(&address.octets()),
+        // One internet connection has all addresses that begin with the same 64 bits.
+        IpAddr::V6(address) => hash_bytes(&address.octets()[..8]),
+    };
+    usize::try_from(hash % u64::from(CLIENT_COUNTERS)).unwrap_or_default()
+}
+
+/// The bytes that one upload has on the disk. They count for its client until this is dropped.
+#[derive(Debug)]
+pub(in crate::http) struct UploadCount {
+    space: Arc<BufferSpace>,
+    counter: usize,
+    bytes: u64,
+}
+
+impl UploadCount {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the bytes of all uploads of the same client, with those of this one.
+    pub(super) fn bytes_of_client(&self) -> u64 {
+        self.space.uploaded_by_client[self.counter].load(Relaxed)
+    }
+
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.space.uploaded_by_client[self.counter].fetch_add(bytes, Relaxed);
+    }
+}
+
+impl Drop for UploadCount {
+    fn drop(&mut self) {
+        self.space.uploaded_by_client[self.counter].fetch_sub(self.bytes, Relaxed);
     }
 }
 

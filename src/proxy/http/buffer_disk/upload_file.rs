@@ -9,16 +9,17 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::file::{BufferDisk, BufferFile};
+use super::space::UploadCount;
 
 /// Time after which a disk that hangs counts as failed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For each three bytes of an upload, one stays free for other uploads and for responses.
+/// The uploads of one client leave a byte free for each three that they take, for other clients and for responses.
 const OTHERS_SHARE_DIVISOR: u64 = 3;
 
 /// A part of a request body that was received, and that no node has yet.
 pub(crate) struct UploadFile {
     file: BufferFile,
-    bytes_written: u64,
+    written: UploadCount,
     bytes_read: u64,
     reading: Option<Pin<Box<dyn Future<Output = io::Result<Bytes>> + Send>>>,
     /// The bytes in memory that follow those of the file.
@@ -29,10 +30,10 @@ impl UploadFile {
     /// Size of the pieces that move to the disk and back.
     pub(in crate::http) const PIECE_BYTES: usize = 256 * 1024;
 
-    pub(in crate::http) fn new(disk: &BufferDisk) -> Self {
+    pub(in crate::http) fn new(disk: &BufferDisk, written: UploadCount) -> Self {
         Self {
             file: disk.new_file(),
-            bytes_written: 0,
+            written,
             bytes_read: 0,
             reading: None,
             tail: Vec::new(),
@@ -43,16 +44,16 @@ impl UploadFile {
     /// whole body, which has `length` bytes if that is known.
     pub(in crate::http) async fn append(&mut self, bytes: &mut Vec<u8>, length: Option<u64>) -> io::Result<()> {
         let piece = Bytes::from(std::mem::take(bytes));
-        let end = self.bytes_written + piece.len() as u64;
-        let body_bytes = length.unwrap_or(end);
-        let needed_bytes = (body_bytes - self.bytes_written).saturating_add(body_bytes / OTHERS_SHARE_DIVISOR);
+        let bytes_to_come = length.map_or(piece.len() as u64, |length| length - self.written.bytes());
+        let bytes_of_client = self.written.bytes_of_client().saturating_add(bytes_to_come);
+        let needed_bytes = bytes_to_come.saturating_add(bytes_of_client / OTHERS_SHARE_DIVISOR);
 
-        let writing = self.file.write(self.bytes_written, piece.clone(), needed_bytes);
+        let writing = self.file.write(self.written.bytes(), piece.clone(), needed_bytes);
         let result = timeout(WRITE_TIMEOUT, writing)
             .await
             .unwrap_or_else(|late| Err(late.into()));
         match result {
-            Ok(()) => self.bytes_written = end,
+            Ok(()) => self.written.add(piece.len() as u64),
             Err(_) => *bytes = piece.into(),
         }
         result
@@ -65,7 +66,7 @@ impl UploadFile {
 
     /// Returns the next piece of the body, which is empty after the last one.
     pub(crate) fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
-        let bytes_left = usize::try_from(self.bytes_written - self.bytes_read).unwrap_or(usize::MAX);
+        let bytes_left = usize::try_from(self.written.bytes() - self.bytes_read).unwrap_or(usize::MAX);
         if bytes_left == 0 {
             return Poll::Ready(Ok(std::mem::take(&mut self.tail).into()));
         }
@@ -89,7 +90,8 @@ impl fmt::Debug for UploadFile {
         write!(
             f,
             "UploadFile({} of {} bytes read)",
-            self.bytes_read, self.bytes_written
+            self.bytes_read,
+            self.written.bytes()
         )
     }
 }
