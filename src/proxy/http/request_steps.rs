@@ -4,6 +4,7 @@
 
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
+use std::pin::pin;
 
 use evenkeel_core::model::{FixedResponse, StaticFiles};
 
@@ -18,6 +19,7 @@ use super::route_request::route_request;
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
 use super::{cache, dashboard, forward, health_endpoint, login, site_api, static_files};
+use crate::login_grant::run_while_granted;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
 /// Runs the steps of a request until one has its reply. None has if the pool was renamed or removed meanwhile, together
@@ -26,7 +28,22 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
     route(&connection.context, &mut connection.exchange).await?;
     let admission = admit(connection, is_new).await?;
     let permit = authorize(connection, &admission).await?;
-    serve(connection, permit).await
+    if connection.exchange.routed.grants.is_empty() {
+        serve(connection, permit).await
+    } else {
+        Box::pin(serve_user(connection, permit)).await
+    }
+}
+
+/// Serves a user who has logged in, for as long as that user has access. An upload may never end.
+async fn serve_user(connection: &mut ClientConnection<'_>, permit: Permit<'_>) -> ControlFlow<Reply> {
+    let ConnectionContext { worker, listener, .. } = connection.context;
+    let grants = std::mem::take(&mut connection.exchange.routed.grants);
+    let result = run_while_granted(worker, listener, &grants, pin!(serve(connection, permit))).await;
+
+    // The reply needs them again.
+    connection.exchange.routed.grants = grants;
+    result.unwrap_or_else(|| Break(Reply::Last(StatusReply::ACCESS_ENDED)))
 }
 
 /// Finds the routes of a request, unless it is for this peer itself or is in a loop.

@@ -144,6 +144,11 @@ impl StatusReply {
         reason: "the request did not arrive in time",
         retry_after_s: None,
     };
+    pub(crate) const ACCESS_ENDED: Self = Self {
+        status: 403,
+        reason: "the user has lost access during the request",
+        retry_after_s: None,
+    };
     pub(crate) const BODY_TIMEOUT: Self = Self {
         status: 408,
         reason: "the request body did not arrive in time",

@@ -136,3 +136,24 @@ fn websockets_streams_and_tunnels_end_with_their_user() {
         [End::Reset, End::Reset, End::Open]
     );
 }
+
+#[test]
+fn an_upload_ends_with_its_user() {
+    let site = Site::start(1, "[[route]]\nname = 'camera'\nthen.login.users = 'cy'\n");
+    let change = |arguments: &[&str]| assert!(site.peers[0].users(arguments, PASSWORD).status.success());
+    change(&["set", "cy"]);
+    let login = basic("cy", PASSWORD);
+    wait_until("the user", || site.get(0, "/", &login).status == 200);
+
+    // The node asks for the body, so the request has passed the login.
+    let fields = "Host: camera.test\r\nX-Forwarded-Proto: https\r\nContent-Length: 900000000\r\nExpect: 100-continue";
+    let mut client = RawClient::connect(site.peers[0].listener("web")).with_time_for_login();
+    client
+        .send(format!("PUT /digest HTTP/1.1\r\n{fields}\r\n{login}\r\n"))
+        .unwrap();
+    assert_eq!(client.head().unwrap().status().unwrap(), 100);
+    client.send("frame").unwrap();
+
+    change(&["remove", "cy"]);
+    assert_eq!(client.read_response("PUT").unwrap().status, 403);
+}
