@@ -75,9 +75,7 @@ impl BoundNames {
 
 impl NameRegistry for BoundNames {
     fn bind(&self, account: &ProviderAccount, is_listed: bool) -> bool {
-        let key = format!("{}\n{}\n{}", account.issuer, account.client_id, account.name);
-        let entry_name = format!("{BOUND_NAME_PREFIX}{}", TokenHash::of(&key));
-
+        let entry_name = entry_name_of(account);
         let mut is_permitted = true;
         self.0.write_depending(|table| {
             let entry = table.get(&entry_name);
@@ -98,6 +96,16 @@ impl NameRegistry for BoundNames {
         });
         is_permitted
     }
+
+    fn is_taken(&self, account: &ProviderAccount) -> bool {
+        let owner = self.0.table().get(&entry_name_of(account)).and_then(read_owner);
+        owner.is_some_and(|owner| owner.subject != account.subject)
+    }
+}
+
+fn entry_name_of(account: &ProviderAccount) -> String {
+    let key = format!("{}\n{}\n{}", account.issuer, account.client_id, account.name);
+    format!("{BOUND_NAME_PREFIX}{}", TokenHash::of(&key))
 }
 
 /// Returns the account that has a name; `None` if the name was released.

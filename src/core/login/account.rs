@@ -32,4 +32,6 @@ pub trait NameRegistry: Send + Sync {
     /// Binds the name to this account if it is free. Returns false if it belongs to another account. `is_listed`: a
     /// login names this user, so the name may use the room that is reserved for those. Blocks for a moment.
     fn bind(&self, account: &ProviderAccount, is_listed: bool) -> bool;
+    /// Returns true if the name belongs to another account. Binds nothing.
+    fn is_taken(&self, account: &ProviderAccount) -> bool;
 }

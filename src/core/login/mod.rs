@@ -88,6 +88,12 @@ impl Logins {
         bound.await.unwrap_or(false)
     }
 
+    /// Runs [`NameRegistry::is_taken`]. Returns true if the registry has ended.
+    pub fn is_name_taken(&self, account: &ProviderAccount) -> bool {
+        let names = self.names.get().and_then(Weak::upgrade);
+        names.is_none_or(|names| names.is_taken(account))
+    }
+
     /// Replaces the OpenID providers and the issuers of tokens.
     pub fn set_providers(&self, ProviderSettings { oidc, jwt }: &ProviderSettings) {
         let providers = oidc

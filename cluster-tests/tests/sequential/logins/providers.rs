@@ -505,6 +505,8 @@ fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
     });
     assert_eq!(status_at(&site, 1, "1001", "cy"), 303);
 
+    // No login admits this user, so the name stays free.
+    assert_eq!(status_at(&site, 0, "1004", "ed"), 303);
     assert!(!site.peers[0].users(&["release", "ed"], "").status.success());
     let released = site.peers[0].users(&["release", "cy"], "");
     assert!(released.out.starts_with("Released cy"), "{released:?}");

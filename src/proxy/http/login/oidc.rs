@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider, ProviderAccount};
 use evenkeel_core::model::bounds::PROVIDERS_MAX;
-use evenkeel_core::model::{DashboardRoles, Ipv6Prefix, Login, ProviderName, sanitize_line};
+use evenkeel_core::model::{Actions, DashboardRoles, Ipv6Prefix, Login, ProviderName, sanitize_line};
 use evenkeel_core::rate_limit::LimitKey;
 use evenkeel_core::route::path::without_query;
 use evenkeel_core::sys;
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::cookies::{COOKIE_BYTES_MAX, LoginSession, SESSION, delete_cookie, is_younger};
 use super::replies;
 use super::visit::{OWN_PATHS, Visit, form_value};
+use crate::http::dashboard::find_role;
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
 
@@ -130,8 +131,8 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         None => Err(describe_refusal(query)),
     };
 
-    if let Ok((_, Some(account))) = &user
-        && let Some(refusal) = refuse_taken_name(visit, &pending.provider, account).await
+    if let Ok((identity, Some(account))) = &user
+        && let Some(refusal) = refuse_taken_name(visit, &pending.provider, identity, account).await
     {
         return refusal;
     }
@@ -158,13 +159,24 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
 }
 
 /// Binds the name of a user to the account, and returns a reply if another account has used that name before.
-async fn refuse_taken_name(visit: &Visit<'_>, provider: &ProviderName, account: &ProviderAccount) -> Option<Reply> {
+async fn refuse_taken_name(
+    visit: &Visit<'_>,
+    provider: &ProviderName,
+    identity: &Identity,
+    account: &ProviderAccount,
+) -> Option<Reply> {
     let is_listed = visit.worker.with_view(|view| {
         let logins = view.routes().entries().iter().flat_map(|entry| &entry.route.then.login);
         let mut users = logins.flat_map(|login| &login.users);
         users.any(|user| user.as_str().eq_ignore_ascii_case(&account.name))
     });
-    if visit.logins().bind_name(account.clone(), is_listed).await {
+    // Whoever passes no login binds nothing. Such an account could use up the room for names by renaming itself.
+    let has_name = if passes_a_login(visit, provider, identity) {
+        visit.logins().bind_name(account.clone(), is_listed).await
+    } else {
+        !visit.logins().is_name_taken(account)
+    };
+    if has_name {
         return None;
     }
 
@@ -173,6 +185,18 @@ async fn refuse_taken_name(visit: &Visit<'_>, provider: &ProviderName, account: 
         "Refused a login: the name belongs to another account. If it is the same person, run `evenkeel users release`");
     let advice = "Another account of the provider has used this name before. An admin can release the name.";
     Some(replies::failure(403, "This name belongs to another account", advice))
+}
+
+fn passes_a_login(visit: &Visit<'_>, provider: &ProviderName, identity: &Identity) -> bool {
+    let passes = |then: &Actions| {
+        then.login.as_ref().is_some_and(|login| {
+            let has_role = then.dashboard.is_none() || find_role(then, identity).is_some();
+            login.oidc.as_ref() == Some(provider) && identity.find_refusal(login).is_none() && has_role
+        })
+    };
+    visit
+        .worker
+        .with_view(|view| view.routes().entries().iter().any(|entry| passes(&entry.route.then)))
 }
 
 /// Returns the login that `begin_login` has stored in a cookie, and its provider. Returns `None` if the cookie is
