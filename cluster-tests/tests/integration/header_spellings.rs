@@ -65,6 +65,19 @@ fn only_a_route_can_choose_another_page_at_the_node() {
 }
 
 #[test]
+fn a_route_can_pass_the_original_url_on_to_an_authorization_server() {
+    let node = TestNode::start("web");
+    let peer = start_peer(
+        &node,
+        "then.request_headers.set.X-Original-URL = '{header:x-original-url}'",
+    );
+
+    send(&peer, "behind", "/tool", "X-Original-URL: https://wiki.test/a\r\n");
+    let seen = last_request(&node, "/tool");
+    assert_eq!(seen.field("x-original-url"), Some("https://wiki.test/a"));
+}
+
+#[test]
 fn an_underscore_does_not_replace_the_header_of_a_proxy_or_avoid_a_limit() {
     let node = TestNode::start("web");
     let peer = start_peer(&node, "then.rate_limit = { per = 'header:x-account', rate = '1/h' }");
