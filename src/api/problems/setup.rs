@@ -13,6 +13,7 @@ use evenkeel_proxy::Protocol;
 
 use crate::api::catalog::hazards;
 use crate::api::operation::rfc3339_from_ms;
+use crate::api::reload::CONFLICT_HINT;
 use crate::peer::Handles;
 
 /// Describes everything that is wrong with the setup.
@@ -28,12 +29,20 @@ pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
     if let Some(status) = handles.settings.load().as_ref() {
         found.extend(status.problems.clone());
     }
+    found.extend(rejected_file(handles));
     found.extend(hazards::find_problems(handles, &applied.catalog));
     found.extend(logins_without_users(handles, view));
     found.extend(missing_passwords(handles));
     found.extend(unreadable_secrets(handles));
     found.extend(unsaved_secrets(handles));
     found
+}
+
+/// Returns a problem if the catalog lacks the changes of a followed file, which may be protections.
+fn rejected_file(handles: &Handles) -> Option<Problem> {
+    let reason = handles.catalog_file.rejection()?;
+    let message = format!("The catalog in the settings file is not applied: {reason}.");
+    Some(Problem::new(ProblemCode::ReloadRejected, message, CONFLICT_HINT).named("catalog"))
 }
 
 fn describe_warning(Warning { key, message, .. }: &Warning) -> Problem {

@@ -54,13 +54,12 @@ impl Operation for Reload {
         let (request, result) = oneshot::channel();
         control.reloads.try_send(request).map_err(|_| busy_error())?;
         let result = result.await.map_err(|_| busy_error())?;
-        let restart_sections = result.map_err(|reason| rejection_error(&reason))?;
+        let restart_sections = result.map_err(|reason| rejection_error(&reason, INVALID_HINT))?;
 
         let catalog_result = timeout(CATALOG_TIMEOUT, call.handles.catalog_file.wait_served_or_rejected()).await;
         if let Ok(Err(reason)) = &catalog_result {
-            return Err(rejection_error(&format!(
-                "the leader does not accept their catalog: {reason}"
-            )));
+            let reason = format!("the leader does not accept their catalog: {reason}");
+            return Err(rejection_error(&reason, CONFLICT_HINT));
         }
         Ok(ReloadResponse {
             needs_restart: restart_sections.into_iter().map(str::to_owned).collect(),
@@ -69,12 +68,18 @@ impl Operation for Reload {
     }
 }
 
-fn rejection_error(reason: &str) -> ApiError {
+const INVALID_HINT: &str =
+    "The peer keeps running. Correct the file. The log and `evenkeel check FILE` have the details.";
+/// The advice for a valid file that the leader rejects.
+pub(crate) const CONFLICT_HINT: &str = "The file may conflict with a change of `apply` or the API. Undo that change, \
+    or replace the whole catalog with `evenkeel apply evenkeel.toml`.";
+
+fn rejection_error(reason: &str, hint: &'static str) -> ApiError {
     ApiError::new(
         StatusCode::CONFLICT,
         "reload_rejected",
         format!("The peer has rejected its settings: {reason}"),
-        "The peer keeps running. Correct the file. The log and `evenkeel check FILE` have the details.",
+        hint,
     )
 }
 

@@ -90,6 +90,11 @@ impl CatalogFile {
         edit.is_some_and(|edit| edit.previous == edit.desired)
     }
 
+    /// Returns the reason why the leader has rejected the newest file; `None`: it has not.
+    pub fn rejection(&self) -> Option<String> {
+        self.state.borrow().result.clone()?.err()
+    }
+
     /// Records that the file was read again. With `applies`, its changes go to the catalog of the cluster.
     pub fn set_last_read(&self, desired: &Arc<JsonObject>, text: Option<&CatalogText>, applies: bool) {
         self.state.send_modify(|state| {
@@ -196,12 +201,24 @@ impl CatalogFile {
         loop {
             let FileState { to_apply, result, .. } = states.borrow_and_update().clone();
             // A restarted child does not apply a finished file again, because users may have changed the catalog since.
-            if result.is_some() {
-                next_change(&mut states).await;
-            } else {
-                self.apply_with_retries(to_apply).await;
+            match result {
+                Some(Ok(_)) => next_change(&mut states).await,
+                // A change by users may end the conflict for which the leader has rejected the file.
+                Some(Err(_)) => tokio::select! {
+                    () = next_change(&mut states) => {}
+                    () = self.next_change_by_users() => self.apply_with_retries(to_apply).await,
+                },
+                None => self.apply_with_retries(to_apply).await,
             }
         }
+    }
+
+    async fn next_change_by_users(&self) {
+        let before = self.catalog.applied().last_change_number();
+        let cluster_state = &self.catalog.context().state;
+        cluster_state
+            .wait_for(|state| state.applied.last_change_number() != before)
+            .await;
     }
 
     /// Sends the changes of a file to the leader until they are applied, rejected, or replaced by a newer file.

@@ -63,6 +63,7 @@ impl CatalogMerge {
         self.empty_removed_pools();
         self.restore_needed_pools();
         self.report_returning_items();
+        self.extend_host_changes();
 
         let is_reordered_by_edit = self.base.find_swapped_routes(&self.edited).is_some();
         let is_reordered_by_others = self.base.find_swapped_routes(&self.current).is_some();
@@ -105,6 +106,29 @@ impl CatalogMerge {
         match place {
             ItemPlace::Key(path) => self.new_labels.get(path.first()?),
             ItemPlace::Order(..) => None,
+        }
+    }
+
+    /// Gives the routes that one side has added to a site the hosts that the other side has given to that site.
+    /// Otherwise a new login would not apply to a new host.
+    fn extend_host_changes(&mut self) {
+        let mut new_hosts = HashMap::new();
+        for side in [&self.current, &self.edited] {
+            for (label, item) in &side.0 {
+                if let Some((site, hosts)) = find_site_hosts(item)
+                    && let Some((_, old_hosts)) = self.base.0.get(label).and_then(find_site_hosts)
+                    && hosts != old_hosts
+                {
+                    new_hosts.insert((site, old_hosts), hosts);
+                }
+            }
+        }
+
+        for item in self.merged.0.values_mut() {
+            let found = find_site_hosts(item).and_then(|key| new_hosts.get(&key));
+            if let Some(hosts) = found.map(|hosts| Value::clone(hosts)) {
+                item["when"]["host"] = hosts;
+            }
         }
     }
 
@@ -172,6 +196,11 @@ impl CatalogMerge {
             }
         }
     }
+}
+
+/// Returns the site that a route was made for, and the hosts of the route.
+fn find_site_hosts(item: &Value) -> Option<(&Value, &Value)> {
+    Some((item.get("site")?, item.pointer("/when/host")?))
 }
 
 /// A part of an item by which it is recognized under another name.

@@ -50,3 +50,42 @@ fn a_followed_file_changes_only_what_was_changed_in_it() {
     machine.apply(&site("b", "/again"));
     assert_after_start(&mut machine, ["-", "/again", "-", "-"]);
 }
+
+fn status(machine: &Machine, host: &str) -> u16 {
+    let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
+    let response = RawClient::connect(machine.web).request(request);
+    response.expect("a response").status
+}
+
+#[test]
+fn a_protection_from_the_file_applies_to_a_host_from_apply() {
+    let mut machine = Machine::install(1, &site("a", "/a-1"));
+    machine.apply("[[site]]\nhost = ['a.test', 'www.a.test']\nredirect = '/a-1'\n");
+
+    machine.kill();
+    edit_file(&machine, "redirect =", "clients = ['192.0.2.0/24']\nredirect =");
+    machine.start();
+    assert_eq!(["a.test", "www.a.test"].map(|host| status(&machine, host)), [403, 403]);
+}
+
+#[test]
+fn a_file_that_conflicts_with_apply_is_a_problem() {
+    let pool = "[[pool]]\nname = 'older'\nnodes = ['127.0.0.1:9']\n";
+    let mut machine = Machine::install(1, pool);
+    machine.apply(&format!("{pool}[[route]]\nname = 'all'\nthen.pool = 'older'\n"));
+
+    machine.kill();
+    edit_file(&machine, "older", "newer");
+    machine.start();
+    let error = machine.run(&["reload"], "").unwrap_err();
+    assert!(error.contains("evenkeel apply"), "{error}");
+    let has_problem = || {
+        let health = machine.run(&["health"], "").unwrap_or_else(|output| output);
+        health.contains("catalog in the settings file is not applied")
+    };
+    assert!(has_problem());
+
+    machine.apply(pool);
+    wait_until("the end of the conflict", || !has_problem());
+    assert_eq!(machine.get("/api/v1/pools/newer")["name"], "newer");
+}
