@@ -54,7 +54,7 @@ fn describe_second_way(way: &SecondWay<'_>) -> Hazard {
         Some(route) if route.site.is_some() => "write second_way = true in this site or in its path".to_owned(),
         Some(_) => "write second_way = true in `then` of this route".to_owned(),
         None => format!(
-            "add a [[route]] with when.listener = \"{}\" and then.second_way = true",
+            "add a [[route]] with when.listener = \"{}\", priority = 65535 and then.second_way = true",
             open.entrance.listener
         ),
     };
@@ -66,7 +66,9 @@ fn describe_second_way(way: &SecondWay<'_>) -> Hazard {
             "it is a second way to {backend}: {request} avoids {protection} that {owner} has for {}",
             describe_request(protected)
         ),
-        hint: format!("give it the same protection or another destination; if it is meant to be open, {consent}"),
+        hint: format!(
+            "give it the same protection or another destination; if it is meant to be open, or the node has another application for this host, {consent}"
+        ),
         key,
     }
 }

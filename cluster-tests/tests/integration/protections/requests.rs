@@ -258,3 +258,29 @@ fn other_capitals_and_a_last_slash_count_for_the_limit_of_a_path() {
         assert_eq!(get(&peer, "shop.test", path, "").status, status, "{path}");
     }
 }
+
+#[test]
+fn the_consent_of_a_site_or_a_listener_opens_no_protection_of_that_site() {
+    let web = TestNode::start("web");
+    let peer = start(&format!(
+        r"
+        [[route]]
+        name = 'meant'
+        when.listener = 'web'
+        then.second_way = true
+
+        [[site]]
+        host = 'shop.test'
+        nodes = ['{web}']
+        second_way = true
+        path = [
+            {{ path = '/team', clients = ['10.0.0.0/8'] }},
+            {{ path = '/v1', rewrite = {{ prefix = '/v1/', to = '/' }} }},
+        ]
+        ",
+        web = web.address(),
+    ));
+
+    let statuses = ["/v1/cart", "/v1/team"].map(|path| get(&peer, "shop.test", path, "").status);
+    assert_eq!(statuses, [200, 403]);
+}

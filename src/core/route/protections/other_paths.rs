@@ -118,7 +118,7 @@ impl<'s> Search<'s> {
 
     /// Returns the missing protections of the other paths under which clients reach `served`, with or without a rewrite.
     pub(super) fn find_at_other_paths(&self, served: &[u8]) -> Vec<Protection> {
-        if self.has_one_way() || self.request.decision.is_second_way() {
+        if self.has_one_way() || self.request.decision.is_second_way_within_host() {
             return Vec::new();
         }
 

@@ -226,6 +226,14 @@ impl RouteDecision {
         self.entries().rev().find_map(|entry| entry.route.then.second_way) == Some(true)
     }
 
+    /// Returns true if that is said for the path or the rewrite of the request. The consent of a whole site or listener
+    /// is about other hosts, and must not open what the site itself protects.
+    pub(super) fn is_second_way_within_host(&self) -> bool {
+        let is_specific = |route: &&Route| route.when.names_paths() || route.then.rewrite.is_some();
+        let mut routes = self.entries().rev().map(|entry| &entry.route).filter(is_specific);
+        routes.find_map(|route| route.then.second_way) == Some(true)
+    }
+
     /// Returns the settings for static files, if the final action serves such files.
     pub fn files(&self) -> Option<&StaticFiles> {
         match &self.end.as_ref()?.route.then.end {
