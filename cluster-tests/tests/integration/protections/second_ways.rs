@@ -125,6 +125,17 @@ fn second_ways_are_told_from_exceptions_and_block_lists() {
         ) + &site("copy.test", &["pool = 'crm'"]),
         route("style", "path = '/team/style.css'", "pool = 'crm'") + &team + &route("all", "", "pool = 'crm'"),
         folders("/srv/www/wiki", "/srv/www/wi"),
+        site(
+            "crm.test",
+            &["pool = 'crm'", "path = [{ path = '/team', refuse = 404 }]"],
+        ) + &site(
+            "team.test",
+            &[&format!("path = [{{ path = '/team', pool = 'crm', {LOGIN} }}]")],
+        ),
+        site(
+            "crm.test",
+            &["pool = 'crm'", "path = [{ path = '/old', answer.status = 410 }]"],
+        ) + &site("copy.test", &["pool = 'crm'"]),
     ];
     for catalog in accepted {
         let result = apply(&peer, "--dry-run", &format!("{POOLS}{catalog}"));

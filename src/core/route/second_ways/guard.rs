@@ -3,7 +3,7 @@
 use super::super::compare::is_range_within;
 use super::super::glob;
 use super::wishes::find_exceptions;
-use crate::model::{ClientPattern, Conditions, ExternalAuth, Login, Route, TextPattern};
+use crate::model::{ClientPattern, Conditions, ExternalAuth, FinalAction, FixedResponse, Login, Route, TextPattern};
 
 /// The kind of a protection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -55,12 +55,21 @@ impl<'a> Guard<'a> {
         }
 
         let Route { when, then, .. } = route;
+        // Such an answer says that a page is gone or out of order, and hides nothing.
+        let is_notice = matches!(
+            then.end,
+            Some(FinalAction::Answer(FixedResponse {
+                status: 410 | 500..,
+                ..
+            }))
+        );
+
         let mut rules = Vec::new();
         rules.extend(then.login.as_ref().map(Rule::Login));
         rules.extend(then.check.as_ref().map(Rule::Check));
         if then.rejects() && when.permits_clients() {
             rules.push(Rule::Clients(when.permitted_clients()));
-        } else if then.rejects() {
+        } else if then.rejects() && !is_notice {
             rules.push(Rule::Refusal);
         }
 
@@ -99,10 +108,11 @@ impl<'a> Guard<'a> {
         self.rule == other.rule && self.exceptions() == other.exceptions()
     }
 
-    /// Returns true if this lets nobody pass whom `other` stops.
+    /// Returns true if this lets nobody pass whom `other` stops. A refusal says only that a path is not public: its
+    /// pages are usually meant to be reached on a protected host.
     pub(super) fn covers(&self, other: &Self) -> bool {
         match (&self.rule, &other.rule) {
-            (Rule::Refusal, _) | (Rule::Certificate, Rule::Certificate) => true,
+            (Rule::Refusal, _) | (_, Rule::Refusal) | (Rule::Certificate, Rule::Certificate) => true,
             (Rule::Login(own), Rule::Login(other)) => admits_no_more(own, other),
             (Rule::Check(own), Rule::Check(other)) => own.pool == other.pool && own.path == other.path,
             (Rule::Clients(own), Rule::Clients(other)) => own
