@@ -225,7 +225,7 @@ fn the_headers_of_a_check_are_removed_at_all_paths_of_its_site() {
 }
 
 #[test]
-fn other_capitals_and_a_last_slash_count_for_the_limit_of_a_path() {
+fn other_spellings_and_rewrites_count_for_the_limit_of_a_path() {
     let web = TestNode::start("web");
     let peer = start(&format!(
         r"
@@ -234,7 +234,8 @@ fn other_capitals_and_a_last_slash_count_for_the_limit_of_a_path() {
         https = true
         nodes = ['{web}']
         path = [
-            {{ path = '= /signin', rate_limit = {{ rate = '1/h', burst = 3 }} }},
+            {{ path = '= /signin', rate_limit = {{ rate = '1/h', burst = 5 }} }},
+            {{ path = '/v1', rewrite = {{ prefix = '/v1/', to = '/' }} }},
             {{ path = '= /code', rate_limit = {{ rate = '1/h', burst = 1 }}, exact_paths = true }},
             {{ path = '/team', rate_limit = {{ rate = '1/h', burst = 1 }}, login.users = 'ada' }},
         ]
@@ -246,6 +247,10 @@ fn other_capitals_and_a_last_slash_count_for_the_limit_of_a_path() {
         ("/signin", 200),
         ("/SignIn", 200),
         ("/signin/", 200),
+        ("/v1/signin", 200),
+        ("/v1/Signin", 200),
+        ("/v1/signin", 429),
+        ("/v1/cart", 200),
         ("/SIGNIN/", 429),
         ("/signin", 429),
         ("/signing", 200),

@@ -148,6 +148,11 @@ impl Route {
         self.guards_content() && !self.is_block_list()
     }
 
+    /// Returns true if the route limits the requests for certain paths.
+    pub fn limits_paths(&self) -> bool {
+        (self.then.rate_limit.is_some() || self.then.connection_limit.is_some()) && self.when.names_paths()
+    }
+
     /// Returns a path of a protection that is probably meant as a regular expression, and so matches nothing.
     pub fn find_mistaken_protected_path(&self) -> Option<&str> {
         if !self.is_protection() {

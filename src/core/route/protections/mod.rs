@@ -103,6 +103,26 @@ impl RoutedRequest<'_> {
         missing
     }
 
+    /// Returns the limits that the page has under another spelling, or under its own path after a rewrite, each as a
+    /// route of its own. Otherwise `/Login` would avoid the limit of `/login`.
+    pub fn find_missing_limits(&self) -> Vec<Arc<RouteEntry>> {
+        let mut found = self
+            .table
+            .find_limits_of_other_spellings(self.decision, self.facts, self.rng);
+        if let Some(head) = self.facts.head()
+            && head.target != self.target
+            && let Some(pool) = find_pool(self.decision, self.pools)
+        {
+            let served = path::normalize(path::without_query(self.target));
+            found.extend(Search::new(*self, head, Content::Nodes(pool)).find_limits_without_rewrite(&served));
+        }
+
+        found.sort_by_key(|entry| entry.position());
+        found.dedup_by_key(|entry| entry.position());
+        found.retain(|entry| self.decision.entries().all(|own| own.position() != entry.position()));
+        found.iter().map(|entry| Arc::new(entry.to_limits())).collect()
+    }
+
     fn has_same_page_at(&self, client_path: &[u8]) -> bool {
         let facts = AtPath::new(self.facts, client_path);
         let other = self.table.find_past_rejections(&facts, &mut self.rng.clone());

@@ -147,6 +147,20 @@ impl<'s> Search<'s> {
         missing
     }
 
+    /// Returns the routes that limit the requests for a page under its own path, if clients reach it there.
+    pub(super) fn find_limits_without_rewrite(&self, served: &[u8]) -> Vec<&'s Arc<RouteEntry>> {
+        if !self.serves(served, served) {
+            return Vec::new();
+        }
+
+        let RoutedRequest { table, facts, rng, .. } = self.request;
+        let decision = self.route(served).decision();
+        let mut found = table.find_limits_of_other_spellings(&decision, &AtPath::new(facts, served), rng);
+        let own = decision.entries().filter(|entry| entry.route.limits_paths());
+        found.extend(own.map(|entry| &table.entries()[entry.position() as usize]));
+        found
+    }
+
     /// Returns `served`, and then the paths in which a node may read the same page.
     fn spellings_of<'p>(&self, served: &'p [u8]) -> Vec<Cow<'p, [u8]>> {
         let mut spellings = vec![Cow::Borrowed(served)];

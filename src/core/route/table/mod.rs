@@ -64,6 +64,7 @@ pub struct Table {
     limited_spellings: Spellings,
     has_passthrough: bool,
     has_protections: bool,
+    has_limited_paths: bool,
     /// The headers in which logins name the user; empty if no route has a login.
     identity_fields: Vec<FieldName>,
     /// The highest [`RouteEntry::version`] in this table and those that it has replaced.
@@ -133,7 +134,7 @@ impl RouteEntry {
     }
 
     /// Returns the route with only its limits, which keep their counters.
-    fn to_limits(&self) -> Self {
+    pub(super) fn to_limits(&self) -> Self {
         self.with_only(Actions {
             rate_limit: self.route.then.rate_limit.clone(),
             connection_limit: self.route.then.connection_limit.clone(),
@@ -493,6 +494,7 @@ impl TableBuilder {
     fn build(mut self) -> Table {
         let has_passthrough = self.headers.iter().any(|header| header.is_passthrough);
         let has_protections = self.entries.iter().any(|entry| entry.route.then.protects());
+        let has_limited_paths = self.entries.iter().any(|entry| entry.route.limits_paths());
         let has_cache = self.entries.iter().any(|entry| entry.cache_counts.is_some());
         let logins = self.entries.iter().filter_map(|entry| entry.route.then.login.as_ref());
         let identity_fields: HashSet<FieldName> = logins.flat_map(|login| login.fields.names()).cloned().collect();
@@ -520,6 +522,7 @@ impl TableBuilder {
             with_server_names: self.with_server_names,
             has_passthrough,
             has_protections,
+            has_limited_paths,
             identity_fields: identity_fields.into_iter().collect(),
             last_version: self.last_version,
             has_cache,
@@ -568,6 +571,11 @@ impl Table {
     /// Returns whether a route rejects requests, or has a login or a check.
     pub fn has_protections(&self) -> bool {
         self.has_protections
+    }
+
+    /// Returns true if a route limits the requests for certain paths.
+    pub fn has_limited_paths(&self) -> bool {
+        self.has_limited_paths
     }
 
     /// Returns the headers in which logins name the user; empty if no route has a login.

@@ -45,9 +45,7 @@ impl Spellings {
     }
 
     pub(super) fn from_limits(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder) -> Self {
-        Self::new(entries, checks, |Route { then, .. }| {
-            (then.rate_limit.is_some() || then.connection_limit.is_some()) && !then.exact_paths
-        })
+        Self::new(entries, checks, |route| route.limits_paths() && !route.then.exact_paths)
     }
 
     fn new(entries: &[Arc<RouteEntry>], checks: &mut ChecksBuilder, is_wanted: fn(&Route) -> bool) -> Self {
@@ -163,19 +161,15 @@ impl Table {
         found
     }
 
-    /// Returns the limits of the other spellings of the request's path. Otherwise `/Login` would avoid those of `/login`.
-    #[inline]
-    pub fn find_limits_of_other_spellings(
+    /// Returns the limiting routes that `decision` lacks and that match another spelling of the request's path.
+    pub(in crate::route) fn find_limits_of_other_spellings(
         &self,
         decision: &RouteDecision,
         facts: &dyn RequestFacts,
         rng: &Rng,
-    ) -> Vec<Arc<RouteEntry>> {
-        if self.limited_spellings.routes.is_empty() {
-            return Vec::new();
-        }
+    ) -> Vec<&Arc<RouteEntry>> {
         let found = self.find_spellings(&self.limited_spellings, decision, facts, rng);
-        found.iter().map(|(entry, _)| Arc::new(entry.to_limits())).collect()
+        found.into_iter().map(|(entry, _)| entry).collect()
     }
 
     fn find_spellings(

@@ -201,14 +201,9 @@ impl RoutingResult {
             is_ambiguous: leaves_folder,
             ..Self::from_decision(decision)
         };
-        // These are added last, because a route that the decision already has adds no protection.
-        let limits = view
-            .routes()
-            .find_limits_of_other_spellings(&routed.decision, &facts, &rng_before);
-        if view.routes().has_protections() {
+        if view.routes().has_protections() || view.routes().has_limited_paths() {
             routed.complete_protections(view, &mut facts, sent_target, &rng_before);
         }
-        routed.decision.before.extend(limits);
 
         routed.target = target;
         routed.lacks_claims = facts.lacks_claims.get();
@@ -216,8 +211,8 @@ impl RoutingResult {
         routed
     }
 
-    /// Adds the protections of what the request gets in the end, and notes whether its node may read another path.
-    /// `target` is the one after the rewrites.
+    /// Adds the protections and limits of what the request gets in the end, and notes whether its node may read another
+    /// path. `target` is the one after the rewrites.
     fn complete_protections(&mut self, view: &View, facts: &mut HttpRequestFacts<'_>, target: &[u8], rng: &Rng) {
         let pools = ViewPools {
             view,
@@ -231,6 +226,15 @@ impl RoutingResult {
             pools: &pools,
             rng,
         };
+        let limits = if view.routes().has_limited_paths() {
+            request.find_missing_limits()
+        } else {
+            Vec::new()
+        };
+        // A limit alone is no reason to reject an ambiguous path.
+        if !view.routes().has_protections() {
+            return self.decision.before.extend(limits);
+        }
         let missing = request.find_missing_protections();
 
         let readings = Readings {
@@ -246,6 +250,7 @@ impl RoutingResult {
         for protection in missing.of_request {
             self.add_protection(protection);
         }
+        self.decision.before.extend(limits);
     }
 
     /// Creates a result with the fields that follow from the actions of the matching routes alone.
