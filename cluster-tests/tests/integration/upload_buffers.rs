@@ -185,6 +185,21 @@ fn assert_interrupted_uploads_arrive(peer: &Peer, node: &TestNode) {
 }
 
 #[test]
+fn a_resumable_upload_gets_a_length_and_an_incremental_one_streams() {
+    let node = TestNode::start("a");
+    let peer = start_peer(node.address(), "");
+
+    let mut resumable = Upload::begin(&peer, "/digest", &format!("{CHUNKED}\r\nUpload-Offset: 0"));
+    resumable.send(2_100_000);
+    resumable.assert_arrives();
+    assert_eq!(last_length(&node), Some(2_100_000));
+
+    let mut duplex = Upload::begin(&peer, "/echo", &format!("{CHUNKED}\r\nIncremental: ?1"));
+    duplex.send(40);
+    assert_eq!(duplex.client.head().expect("a response").status(), Ok(200));
+}
+
+#[test]
 fn an_endless_upload_reaches_its_node_and_may_get_a_response_meanwhile() {
     let node = TestNode::start("a");
     assert_endless_uploads_arrive(&start_peer(node.address(), SHORT_WAIT), &node);

@@ -157,9 +157,9 @@ section! {
         /// forwarded as they arrive. See docs/reference/nodes.md.
         buffer: u64 = BYTES.default("1MB"),
         /// Time that a request body without `Content-Length` may take to arrive, so that the node is told its length.
-        /// Each 50 kB add a second, up to 12 times this time. Slower bodies are forwarded in chunks. With `"0s"` or
-        /// `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
-        buffer_wait: Duration = duration("0s", "1h").default("5s"),
+        /// Slower bodies are forwarded in chunks. With `"0s"` or `http2 = true`, the time is 50 ms, and does not apply
+        /// to requests with `Expect`.
+        buffer_wait: Duration = duration("0s", "1h").default("1m"),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With

@@ -11,11 +11,6 @@ use crate::http::message::{Length, RequestHead};
 /// Maximum time for a body that is only taken if it is already on its way. It may belong to a stream whose client waits
 /// for a response.
 const BRIEF_WAIT: Duration = Duration::from_millis(50);
-/// A body without a length gets a second more than `buffer_wait` for each of these bytes. So a large upload gets its
-/// length, and a stream of short messages is hardly delayed.
-const BYTES_PER_EARNED_SECOND: u64 = 50_000;
-/// Maximum time for a body without a length, as a multiple of `buffer_wait`. It may be a video that never ends.
-const WAIT_FACTOR_MAX: u32 = 12;
 /// A client that sends more than this many bytes within [`FAST_WITHIN`] is fast: the detour over the disk would take
 /// about as long as its upload.
 const FAST_BYTES: usize = 4 * 1024 * 1024;
@@ -38,35 +33,30 @@ pub(super) fn may_buffer_body(request: &RequestHead, pool: &Pool) -> bool {
         Length::Counted(length) if length <= pool.buffer => true,
         // With `Expect`, the node may refuse a large body before the client sends it.
         Length::Counted(_) => !request.expects_continue && may_use_disk(request, pool),
+        // The client says that it waits for a response before its body ends.
+        _ if matches!(request.fields.first_value(b"incremental"), Some(b"?1")) => false,
         _ => !request.expects_continue || pool.waits_for_body_length(),
     }
 }
 
 fn may_use_disk(request: &RequestHead, pool: &Pool) -> bool {
-    let is_permitted = match request.length {
-        Length::Counted(_) => !pool.http2 && pool.buffer > 0,
-        _ => pool.waits_for_body_length(),
+    // The node of a resumable upload keeps what it has got when the client's connection breaks. A buffer would lose
+    // that, which costs only time. So a body without a length is buffered anyway, because it may arrive empty.
+    let is_resumable = || {
+        let mut names = RESUMABLE_FIELDS.iter();
+        names.any(|name| request.fields.first_value(name).is_some())
     };
-    // The node of a resumable upload keeps what it has got when the client's connection breaks. A buffer would lose it.
-    is_permitted
-        && !RESUMABLE_FIELDS
-            .iter()
-            .any(|name| request.fields.first_value(name).is_some())
-}
-
-/// The time that reading a body ahead may take.
-#[derive(Clone, Copy)]
-enum BodyWait {
-    UntilEnd,
-    Brief,
-    /// This time, and more as bytes arrive.
-    Growing(Duration),
+    match request.length {
+        Length::Counted(_) => !pool.http2 && pool.buffer > 0 && !is_resumable(),
+        _ => pool.waits_for_body_length(),
+    }
 }
 
 /// The memory, the disk and the time that reading one body ahead may take.
 pub(super) struct BufferLimits {
     began: Instant,
-    wait: BodyWait,
+    /// The time at which the body is forwarded even if it is incomplete; `None`: only its end counts.
+    pub(super) wait_until: Option<Instant>,
     buffer_bytes: usize,
     may_use_disk: bool,
     /// Number of times that each byte in memory is stored.
@@ -77,13 +67,13 @@ impl BufferLimits {
     /// Creates the limits for a body whose reading has `began`. `keeps_copy`: it is also kept for a retry or a mirror.
     pub(super) fn new(request: &RequestHead, pool: &Pool, keeps_copy: bool, began: Instant) -> Self {
         let wait = match request.length {
-            Length::Counted(_) if !pool.http2 => BodyWait::UntilEnd,
-            Length::Chunked if pool.waits_for_body_length() => BodyWait::Growing(pool.buffer_wait),
-            _ => BodyWait::Brief,
+            Length::Counted(_) if !pool.http2 => None,
+            Length::Chunked if pool.waits_for_body_length() => Some(pool.buffer_wait),
+            _ => Some(BRIEF_WAIT),
         };
         Self {
             began,
-            wait,
+            wait_until: wait.map(|wait| began + wait),
             buffer_bytes: usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX),
             may_use_disk: may_use_disk(request, pool),
             copies: if pool.http2 || keeps_copy { 2 } else { 1 },
@@ -101,19 +91,6 @@ impl BufferLimits {
         }
     }
 
-    /// Returns the time at which a body of which this many bytes have arrived is forwarded, even if it is incomplete.
-    pub(super) fn wait_until(&self, bytes: u64) -> Option<Instant> {
-        let wait = match self.wait {
-            BodyWait::UntilEnd => return None,
-            BodyWait::Brief => BRIEF_WAIT,
-            BodyWait::Growing(least) => {
-                let earned = Duration::from_secs(bytes / BYTES_PER_EARNED_SECOND);
-                (least + earned).min(least * WAIT_FACTOR_MAX)
-            }
-        };
-        Some(self.began + wait)
-    }
-
     /// Returns true if a body that has filled its memory continues on the disk, after this many bytes in all.
     pub(super) fn needs_disk(&self, bytes: u64, now: Instant) -> bool {
         let is_fast = self.may_prove_fast(now) && bytes > FAST_BYTES as u64;
@@ -122,7 +99,7 @@ impl BufferLimits {
 
     /// Returns true while the body may still be spared the disk. One without a length is not, because it needs one.
     fn may_prove_fast(&self, now: Instant) -> bool {
-        matches!(self.wait, BodyWait::UntilEnd) && now < self.began + FAST_WITHIN
+        self.wait_until.is_none() && now < self.began + FAST_WITHIN
     }
 }
 
@@ -141,12 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn a_body_without_a_length_earns_time_up_to_a_minute() {
+    fn a_body_without_a_length_has_a_minute() {
         let began = sys::now();
-        for (bytes, seconds) in [(0, 5), (900, 5), (1_000_000, 25), (u64::MAX, 60)] {
-            let until = limits(Length::Chunked, began).wait_until(bytes);
-            assert_eq!(until, Some(began + Duration::from_secs(seconds)), "{bytes} bytes");
-        }
+        let until = limits(Length::Chunked, began).wait_until;
+        assert_eq!(until, Some(began + Duration::from_secs(60)));
     }
 
     #[test]

@@ -201,7 +201,7 @@ async fn collect(
             let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
             body_memory.grow_to(limits.copies * upload.collected().len() as u64);
 
-            let wait_until = limits.wait_until(upload.bytes_moved());
+            let wait_until = limits.wait_until;
             match polled {
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
