@@ -17,13 +17,9 @@ pub struct ProviderAccount {
 }
 
 impl ProviderAccount {
-    /// Returns one spelling for all names that a login treats as the same: email addresses ignore case.
+    /// Returns one spelling for all names that an application may treat as the same. Many ignore case.
     pub fn normalize_name(name: &str) -> String {
-        if name.contains('@') {
-            name.to_ascii_lowercase()
-        } else {
-            name.to_owned()
-        }
+        name.to_ascii_lowercase()
     }
 }
 

@@ -495,6 +495,7 @@ fn a_name_belongs_to_its_first_account_at_all_peers_until_it_is_released() {
     assert_eq!(status_at(&site, 0, "1001", "cy"), 303);
     assert_eq!(status_at(&site, 0, "1002", "di@corp.test"), 303);
     assert_eq!(status_at(&site, 0, "1003", "DI@corp.test"), 403);
+    assert_eq!(status_at(&site, 0, "1003", "Cy"), 403);
     // A login that comes before the binding has arrived loses against the earlier one.
     wait_until("the binding at the other peer", || {
         status_at(&site, 1, "1003", "cy") == 403
