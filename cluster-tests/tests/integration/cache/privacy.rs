@@ -376,6 +376,10 @@ fn a_header_that_is_named_like_a_key_or_a_user_is_personal() {
         "X-SessionId",
         "X-Forwarded-User",
         "X-User-Id",
+        "Tailscale-User-Login",
+        "X-MS-CLIENT-PRINCIPAL-NAME",
+        "X-Amzn-Oidc-Data",
+        "X-Ssl-Client-Cert",
     ] {
         assert_eq!(outcome(&get(&peer, "/", &format!("{name}: cy"))), "personal", "{name}");
     }

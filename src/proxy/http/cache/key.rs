@@ -161,7 +161,24 @@ fn is_personal(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
 
 /// Returns true if a header is named like a credential, or like the user whom a proxy in front has logged in.
 fn identifies_client(name: &[u8]) -> bool {
-    const USER_ENDINGS: [&[u8]; 6] = [b"user", b"user-id", b"userid", b"user-name", b"username", b"email"];
+    const USER_ENDINGS: [&[u8]; 16] = [
+        b"user",
+        b"user-id",
+        b"userid",
+        b"user-name",
+        b"username",
+        b"email",
+        b"login",
+        b"identity",
+        b"principal",
+        b"principal-id",
+        b"principal-name",
+        b"oidc-data",
+        b"client-cert",
+        b"wsse",
+        b"account-id",
+        b"customer-id",
+    ];
 
     let ends_with = |ending: &[u8]| {
         let start = name.len().saturating_sub(ending.len());
