@@ -46,7 +46,7 @@ pub use closed_folder::closed_folder;
 pub use data_folder::{DataFolder, FolderError};
 pub use descriptors::raise_descriptor_limit;
 pub use disk_probe::probe_disk;
-pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance};
+pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance, list_name_servers};
 pub use durable_file::{DurableError, DurableFile};
 pub use file_replacement::{ReplaceOptions, replace_file};
 pub use file_watcher::{FileStamp, FileWatcher, WatchedFile, file_stamp};

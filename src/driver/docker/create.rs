@@ -111,7 +111,7 @@ impl Docker {
         let previous_id = previous.map(|previous| previous.id.as_str());
 
         // Plans of several regions run at once. They must neither choose the same address nor create a network twice.
-        let _turn = if self.creates_networks() {
+        let _turn = if self.creates_networks(client) {
             Some(self.address_choice.lock().await)
         } else {
             None
@@ -246,7 +246,16 @@ fn build_create_request(
         body["Cmd"] = json!(command);
     }
     // Old engines accept only one network here. The others are connected before the start.
-    if let Some(FirstNetwork { name, address }) = network {
+    if let Some(FirstNetwork {
+        name,
+        address,
+        name_servers,
+    }) = network
+    {
+        if !name_servers.is_empty() {
+            body["HostConfig"]["Dns"] = json!(name_servers);
+        }
+
         let mut endpoint = json!({});
         if let Some(address) = address {
             endpoint["IPAMConfig"] = json!({ "IPv4Address": address });
@@ -386,6 +395,7 @@ mod tests {
         let network = FirstNetwork {
             name: "vpn".into(),
             address: None,
+            name_servers: Vec::new(),
         };
         let body = build_create_request(&settings, &texts, &effect, None, Some(&network), &owner("ams-1", 7)).unwrap();
         let body = serde_json::to_value(&body).unwrap();

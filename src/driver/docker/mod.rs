@@ -13,6 +13,7 @@ mod container;
 mod container_watch;
 mod create;
 mod labeled;
+mod name_servers;
 mod network;
 mod settings;
 mod template;

@@ -6,7 +6,7 @@
 //! network for each region would too, but Docker has addresses for only about 30 networks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::model::{Cidr, PlanId, PoolName};
@@ -16,6 +16,7 @@ use super::super::effect::Effect;
 use super::Docker;
 use super::client::{DockerClient, DockerError};
 use super::container::{ADDRESS_LABEL, network_labels};
+use super::name_servers::find_name_servers;
 use super::settings::PublishMode;
 
 /// Options that users set for an engine, but that it applies only to its default network.
@@ -30,6 +31,8 @@ pub(super) struct FirstNetwork {
     pub(super) name: String,
     /// `None`: the engine chooses the address.
     pub(super) address: Option<Ipv4Addr>,
+    /// Empty: the engine chooses them.
+    pub(super) name_servers: Vec<IpAddr>,
 }
 
 /// The reason why a container gets no address in the network of its pool.
@@ -43,9 +46,9 @@ pub(super) enum NetworkError {
 
 impl Docker {
     /// Returns true if the driver creates the networks of its containers. With a published port, no request goes to the
-    /// address of a container.
-    pub(super) fn creates_networks(&self) -> bool {
-        self.settings.networks.is_empty() && self.settings.publish == PublishMode::Nowhere
+    /// address of a container. Podman uses a freed address last, and would send DNS queries past the VPN of an exit.
+    pub(super) fn creates_networks(&self, client: &DockerClient<'_>) -> bool {
+        self.settings.networks.is_empty() && self.settings.publish == PublishMode::Nowhere && !client.is_podman
     }
 
     /// Returns the first network of the container for an effect, and creates it if the settings name none. `None`: the
@@ -55,9 +58,13 @@ impl Docker {
         client: &DockerClient<'_>,
         effect: &Effect,
     ) -> Result<Option<FirstNetwork>, NetworkError> {
-        if !self.creates_networks() {
+        if !self.creates_networks(client) {
             let name = self.settings.networks.first().cloned();
-            return Ok(name.map(|name| FirstNetwork { name, address: None }));
+            return Ok(name.map(|name| FirstNetwork {
+                name,
+                address: None,
+                name_servers: Vec::new(),
+            }));
         }
 
         let pool = &effect.node.pool;
@@ -77,6 +84,7 @@ impl Docker {
         Ok(Some(FirstNetwork {
             name,
             address: Some(address),
+            name_servers: find_name_servers().await,
         }))
     }
 
@@ -153,12 +161,8 @@ fn choose_address(subnet: Cidr, taken: &BTreeSet<Ipv4Addr>, plan: PlanId) -> Opt
 }
 
 async fn inherited_options(client: &DockerClient<'_>) -> BTreeMap<&'static str, String> {
-    // An engine may have no default network, and Podman rejects options that it does not know.
-    let default_network = if client.is_podman {
-        Value::Null
-    } else {
-        client.read("/networks/bridge").await.unwrap_or_default()
-    };
+    // An engine may have no default network.
+    let default_network: Value = client.read("/networks/bridge").await.unwrap_or_default();
     let option = |name: &'static str| Some((name, default_network["Options"][name].as_str()?.to_owned()));
     INHERITED_OPTIONS.into_iter().filter_map(option).collect()
 }

@@ -25,6 +25,7 @@ use tokio::time::{timeout, timeout_at};
 use self::name_servers::NameServers;
 use super::{now, spawn_blocking};
 use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
+pub use name_servers::list_name_servers;
 pub use service::ServiceInstance;
 
 /// Maximum time to resolve a name, over all sources.

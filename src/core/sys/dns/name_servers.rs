@@ -43,6 +43,15 @@ struct ServerList {
     ndots: usize,
 }
 
+/// Returns the addresses of the name servers in the content of a `resolv.conf`.
+pub fn list_name_servers(resolv_conf: &[u8]) -> Vec<IpAddr> {
+    let Ok((config, _)) = system_conf::parse_resolv_conf(resolv_conf) else {
+        return Vec::new();
+    };
+    let (_, _, servers) = config.into_parts();
+    servers.iter().map(|server| server.ip).collect()
+}
+
 impl NameServers {
     /// Reads the servers from the content of `resolv.conf`. Returns `None` if there are none.
     pub(super) fn from_resolv_conf(resolv_conf: &[u8]) -> Option<Self> {
