@@ -41,6 +41,7 @@ pub(crate) fn first_at_each_place<'h>(hazards: impl IntoIterator<Item = &'h Haza
 
 pub(super) fn warn_of_hazards(reader: &mut DocumentReader, peer: &PeerSettings) {
     for hazard in first_at_each_place(&find_hazards(peer)) {
-        reader.warn(&hazard.key, format!("{}; {}", hazard.wrong, hazard.hint));
+        let message = format!("{}; {}. `apply` refuses this if it is new", hazard.wrong, hazard.hint);
+        reader.warn(&hazard.key, message);
     }
 }
