@@ -112,7 +112,7 @@ async fn is_other_process(address: SocketAddr) -> bool {
 }
 
 /// Returns true if a connection is accepted, and is not closed at once. [`sys::test_port`] cannot tell a container from
-/// the proxy of its published port. The search ends with the first response, so a server sees only few such connections.
+/// the proxy of its published port. The search ends with the first response, so a server sees few such connections.
 async fn responds(address: SocketAddr) -> bool {
     let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await else {
         return false;

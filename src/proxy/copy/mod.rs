@@ -144,7 +144,7 @@ impl Pump {
         self.bytes_packed = Some(0);
     }
 
-    /// Drops the trailers of the body, both those that have arrived and later ones (RFC 9110 section 6.5.1 allows that).
+    /// Drops the trailers of the body, also those that have arrived already (RFC 9110 section 6.5.1 allows that).
     pub(crate) fn drop_trailers(&mut self) {
         self.drops_trailers = true;
         self.trailers.clear();
