@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{CandidateLists, HostIndex, HostIndexBuilder, RouteEntry, Table, reverse_host};
+use super::{HostIndex, HostIndexBuilder, RouteEntry, Table};
 use crate::model::Route;
-use crate::model::bounds::HOST_BYTES_MAX;
 
 /// Some routes of a table, by their hosts alone.
 #[derive(Debug, Default)]
@@ -31,20 +30,5 @@ impl HostRoutes {
     pub(in crate::route) fn find_positions(&self, host: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
         let mut lists = self.0.find_candidates(host, b"/");
         std::iter::from_fn(move || lists.next())
-    }
-}
-
-impl HostIndex {
-    pub(super) fn is_empty(&self) -> bool {
-        self.names.is_none() && self.any.is_none()
-    }
-
-    pub(super) fn find_candidates(&self, host: &[u8], path: &[u8]) -> CandidateLists<'_> {
-        let mut lists = CandidateLists::default();
-        if !self.is_empty() {
-            let mut buffer = [0; HOST_BYTES_MAX];
-            self.visit_candidates(reverse_host(host, &mut buffer), path, &mut |found| lists.add(found));
-        }
-        lists
     }
 }
