@@ -444,7 +444,7 @@ async fn by_default_no_other_container_gets_the_address_of_a_killed_node() {
 
     // Without servers of its own, the engine would ask those of the machine past the routes of the container.
     let name_server = engine.inspect(&format!("{sibling}.i1"))["HostConfig"]["Dns"][0].clone();
-    let name_server: std::net::Ipv4Addr = serde_json::from_value(name_server).expect("a name server");
+    let name_server: Ipv4Addr = serde_json::from_value(name_server).expect("a name server");
     assert!(!name_server.is_loopback());
 
     engine.kill(&format!("{killed}.i1"));

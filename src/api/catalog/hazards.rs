@@ -22,7 +22,9 @@ pub(crate) async fn check_change(
     applied: &Arc<AppliedCatalog>,
     change: &CatalogChange,
 ) -> Result<(), ApiError> {
-    let (handles, applied, change) = (handles.clone(), Arc::clone(applied), change.clone());
+    let handles = handles.clone();
+    let applied = Arc::clone(applied);
+    let change = change.clone();
     let check = move || {
         let desired = applied.newly_written(&change);
         match desired.and_then(|desired| applied.check(&desired).ok()) {

@@ -6,7 +6,7 @@ use std::pin::pin;
 use evenkeel_core::sys;
 
 use super::access_log_record::{self, AccessLogGuard};
-use super::client_connection::{ClientConnection, ConnectionAction};
+use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::reply::{Reply, send_reply};
 use super::request_steps::run_steps;
 use super::{grpc, login, mirror};
@@ -56,7 +56,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
 
 /// Sends the reply to a user who has logged in, and cuts it off if that user loses access meanwhile.
 async fn send_reply_to_user(connection: &mut ClientConnection<'_>, reply: Reply) -> ConnectionAction {
-    let (worker, listener) = (connection.context.worker, connection.context.listener);
+    let ConnectionContext { worker, listener, .. } = connection.context;
     let grants = std::mem::take(&mut connection.exchange.routed.grants);
     let next = run_while_granted(worker, listener, &grants, pin!(send_reply(connection, reply))).await;
 

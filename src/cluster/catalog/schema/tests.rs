@@ -123,7 +123,7 @@ fn a_protection_with_a_key_of_a_later_version_refuses_its_requests() {
     };
 
     assert!(admin.enabled);
-    assert_eq!(admin.then.end, Some(evenkeel_core::model::FinalAction::Refuse(503)));
+    assert_eq!(admin.then.end, Some(FinalAction::Refuse(503)));
     assert!(!bots.enabled, "without its condition, it would refuse everybody");
 }
 
@@ -175,7 +175,7 @@ fn regions_servers_and_routes_are_read_without_warnings() {
         panic!("expected two routes")
     };
     assert_eq!((api.priority, api.enabled), (10, true));
-    assert_eq!(api.then, evenkeel_core::model::Actions::to_pool("web".parse().unwrap()));
+    assert_eq!(api.then, Actions::to_pool("web".parse().unwrap()));
     assert_eq!(
         (api.when.paths.len(), api.when.methods.len(), api.when.hosts.len()),
         (2, 1, 1)

@@ -75,10 +75,9 @@ impl ListenerRequest<'_> {
         // Every host of a route leads to the same content, also one for which there is no certificate.
         let hosts = route.when.named_hosts();
         if hosts.is_empty() {
-            widest_audience(https.clone())
-        } else {
-            hosts.iter().filter_map(|host| of_host(host.as_str())).max()
+            return widest_audience(https);
         }
+        hosts.iter().filter_map(|host| of_host(host.as_str())).max()
     }
 
     /// Returns the route whose content the request gets; `None`: the pool of the listener gets the request.

@@ -403,7 +403,7 @@ async fn containers_of_other_nodes_are_not_touched() {
             {"Id": "eeeeeeeeeeee", "Names": ["/database"], "Labels": {}, "State": "running"},
             {"Id": "ffffffffffff", "Names": null, "Labels": null, "State": null},
         ]);
-        (request == LIST).then(|| EngineResponse::Json(200, all))
+        (request == LIST).then_some(EngineResponse::Json(200, all))
     })
     .await;
     engine
