@@ -13,12 +13,12 @@ use crate::peer::PeerSettings;
 
 /// A way in which HTTP requests arrive. A file with only a catalog has no listeners.
 #[derive(Clone, Copy)]
-struct Entrance<'p> {
+struct HostEntrance<'p> {
     listener: Option<&'p ListenerSettings>,
     scheme: Scheme,
 }
 
-impl Entrance<'_> {
+impl HostEntrance<'_> {
     /// Narrows `when` to the requests for `host` that arrive at this listener with this scheme. Returns `None` if
     /// `when` requires another listener or scheme.
     fn restrict(self, when: &Conditions, host: &HostPattern) -> Option<Conditions> {
@@ -55,7 +55,7 @@ struct Hosts<'p> {
     catalog: &'p Catalog,
     /// The enabled routes, in the order in which they are checked.
     routes: Vec<&'p Route>,
-    entrances: Vec<Entrance<'p>>,
+    entrances: Vec<HostEntrance<'p>>,
     other_host: HostPattern,
 }
 
@@ -83,18 +83,18 @@ fn warn_of_route(reader: &mut DocumentReader, route: &Route, message: impl Into<
     reader.warn(&format!("route \"{}\"", route.name), message);
 }
 
-fn find_entrances(listeners: &[ListenerSettings]) -> Vec<Entrance<'_>> {
+fn find_entrances(listeners: &[ListenerSettings]) -> Vec<HostEntrance<'_>> {
     const SCHEMES: [Scheme; 2] = [Scheme::Http, Scheme::Https];
 
     if listeners.is_empty() {
-        return SCHEMES.map(|scheme| Entrance { listener: None, scheme }).to_vec();
+        return SCHEMES.map(|scheme| HostEntrance { listener: None, scheme }).to_vec();
     }
 
     let mut entrances = Vec::new();
     for listener in listeners {
         for scheme in SCHEMES {
             if matches!(listener.protocol, Protocol::Http(_)) && listener.may_have_scheme(scheme) {
-                entrances.push(Entrance {
+                entrances.push(HostEntrance {
                     listener: Some(listener),
                     scheme,
                 });
@@ -137,7 +137,12 @@ impl<'p> Hosts<'p> {
     }
 
     /// Returns the final routes that the requests for a host may reach at an entrance.
-    fn find_ends(&self, search: &EndSearch<'p>, entrance: Entrance<'_>, host: &HostPattern) -> Vec<Option<&'p Route>> {
+    fn find_ends(
+        &self,
+        search: &EndSearch<'p>,
+        entrance: HostEntrance<'_>,
+        host: &HostPattern,
+    ) -> Vec<Option<&'p Route>> {
         entrance
             .restrict(&Conditions::default(), host)
             .map(|when| search.find(&when))
@@ -173,7 +178,7 @@ impl<'p> Hosts<'p> {
 
     /// Returns the last route that requests for an unknown host can reach at an entrance. Returns `None` if some of
     /// these requests pass all routes and go to the pool of the listener.
-    fn find_catch_all_route(&self, search: &EndSearch<'p>, entrance: Entrance<'_>) -> Option<&'p Route> {
+    fn find_catch_all_route(&self, search: &EndSearch<'p>, entrance: HostEntrance<'_>) -> Option<&'p Route> {
         self.find_ends(search, entrance, &self.other_host).pop().flatten()
     }
 

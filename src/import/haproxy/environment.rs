@@ -9,7 +9,7 @@ const REPLACED_BYTES_MAX: usize = crate::INPUT_BYTES_MAX;
 
 /// The variables that the lines so far have set.
 #[derive(Default)]
-pub(super) struct Environment {
+pub(super) struct HaproxyEnvironment {
     values: BTreeMap<String, String>,
     /// The values of `presetenv`, which those of the real environment replace.
     presets: BTreeMap<String, String>,
@@ -18,7 +18,7 @@ pub(super) struct Environment {
     pub(super) has_assumed: bool,
 }
 
-impl Environment {
+impl HaproxyEnvironment {
     /// Applies a line of `global`.
     pub(super) fn apply(&mut self, line: &Directive) {
         let [name, value] = [0, 1].map(|position| line.arg(position).to_owned());

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::environment::Environment;
+use super::environment::HaproxyEnvironment;
 use crate::TranslationError;
 use crate::findings::{ImportReport, Note};
 use crate::source::{Directive, SourceLine};
@@ -56,7 +56,7 @@ pub(crate) fn begins_with_section(text: &str) -> bool {
 pub(super) fn parse(path: &Path, text: &str, report: &mut ImportReport) -> Result<Vec<Directive>, TranslationError> {
     let file: Arc<str> = path.display().to_string().into();
     let mut sections: Vec<Directive> = Vec::new();
-    let mut environment = Environment::default();
+    let mut environment = HaproxyEnvironment::default();
 
     for (line, line_text) in (1..).zip(text.lines()) {
         let place = SourceLine {
@@ -110,7 +110,7 @@ fn join_name(mut words: Vec<String>) -> Vec<String> {
 }
 
 /// Splits a line, and replaces its environment variables.
-fn split_words(line: &str, environment: &mut Environment) -> Result<Vec<String>, &'static str> {
+fn split_words(line: &str, environment: &mut HaproxyEnvironment) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;

@@ -11,7 +11,7 @@ mod other_paths;
 use std::sync::Arc;
 
 pub use self::client_certificates::{HttpsListener, ListenerRequest};
-use self::other_paths::{Content, Search};
+use self::other_paths::{ContentSource, PathSearch};
 use super::facts::{AtPath, RequestFacts};
 use super::path;
 use super::rewrites::served_path;
@@ -71,7 +71,7 @@ impl RoutedRequest<'_> {
         let Some(head) = self.facts.head() else { return missing };
 
         if let Some(files) = self.decision.files() {
-            let search = Search::new(*self, head, Content::Files(files));
+            let search = PathSearch::new(*self, head, ContentSource::Files(files));
             missing.of_request = search.find_for_requested_file(files);
             if let Some(fallback) = files.substitute() {
                 missing.of_fallback = search.find_at_all_paths(&path::file_path(fallback.as_bytes()));
@@ -97,7 +97,7 @@ impl RoutedRequest<'_> {
             }
         }
         if self.table.may_protect_other_paths(head.host()) {
-            let search = Search::new(*self, head, Content::Nodes(pool));
+            let search = PathSearch::new(*self, head, ContentSource::Nodes(pool));
             missing.extend(search.find_at_other_paths(&path::normalize(path::without_query(self.target))));
         }
         missing
@@ -114,7 +114,7 @@ impl RoutedRequest<'_> {
             && let Some(pool) = find_pool(self.decision, self.pools)
         {
             let served = path::normalize(path::without_query(self.target));
-            found.extend(Search::new(*self, head, Content::Nodes(pool)).find_limits_without_rewrite(&served));
+            found.extend(PathSearch::new(*self, head, ContentSource::Nodes(pool)).find_limits_without_rewrite(&served));
         }
 
         found.sort_by_key(|entry| entry.position());

@@ -14,25 +14,25 @@ use crate::model::{FinalAction, PoolName, Rewrite, Route, StaticFiles};
 
 /// The place from which a request gets its response.
 #[derive(Clone, Copy)]
-pub(super) enum Content<'a> {
+pub(super) enum ContentSource<'a> {
     Files(&'a StaticFiles),
     Nodes(&'a PoolName),
 }
 
 /// A request that is routed again with other paths. Each `find_…` method returns the protections that this request
 /// lacks, and that a request for a certain page or file has. `served` is the path at the node or in the folder.
-pub(super) struct Search<'s> {
+pub(super) struct PathSearch<'s> {
     request: RoutedRequest<'s>,
     own_path: &'s [u8],
-    content: Content<'s>,
+    content: ContentSource<'s>,
     /// The rewrites of this request.
     applied: AppliedRewrites<'s>,
     /// The rewrites of the same host that may lead to the same content.
     rewrites: Vec<&'s Rewrite>,
 }
 
-impl<'s> Search<'s> {
-    pub(super) fn new(request: RoutedRequest<'s>, head: RequestTarget<'s>, content: Content<'s>) -> Self {
+impl<'s> PathSearch<'s> {
+    pub(super) fn new(request: RoutedRequest<'s>, head: RequestTarget<'s>, content: ContentSource<'s>) -> Self {
         let routes = request.table.find_rewriting_routes(head.host());
         let rewrites = routes
             .filter(|route| may_lead_to(route, content))
@@ -164,7 +164,7 @@ impl<'s> Search<'s> {
     /// Returns `served`, and then the paths in which a node may read the same page.
     fn spellings_of<'p>(&self, served: &'p [u8]) -> Vec<Cow<'p, [u8]>> {
         let mut spellings = vec![Cow::Borrowed(served)];
-        if matches!(self.content, Content::Nodes(_)) {
+        if matches!(self.content, ContentSource::Nodes(_)) {
             if path::has_capitals(served) {
                 spellings.push(served.to_ascii_lowercase().into());
             }
@@ -194,7 +194,7 @@ impl<'s> Search<'s> {
         let Route { when, then, .. } = &protection.route;
         let hides_only_the_name = then.rejects() && !when.permits_clients();
         let is_exception = when.includes_path(self.own_path);
-        let is_page = way.is_none() && matches!(self.content, Content::Nodes(_));
+        let is_page = way.is_none() && matches!(self.content, ContentSource::Nodes(_));
         covers_all && (!is_page || hides_only_the_name || is_exception || self.has_own_login())
     }
 
@@ -211,7 +211,7 @@ impl<'s> Search<'s> {
             missing.clear();
         }
 
-        if matches!(self.content, Content::Nodes(_)) {
+        if matches!(self.content, ContentSource::Nodes(_)) {
             let other = AtPath::new(facts, client_path);
             for (entry, spelling) in table.find_other_spellings(&matched.decision(), &other, rng) {
                 if self.serves(&spelling, served) {
@@ -235,11 +235,11 @@ impl<'s> Search<'s> {
         };
 
         match self.content {
-            Content::Files(own) => {
+            ContentSource::Files(own) => {
                 let has_same_folder = other.files().is_some_and(|files| files.folder == own.folder);
                 has_same_folder && other.dashboard().is_none() && *file_path(&path::to_encoded(&result)) == *served
             }
-            Content::Nodes(own) => {
+            ContentSource::Nodes(own) => {
                 let pools = self.request.pools;
                 let has_same_node = |pool: &PoolName| pool == own || pools.share_address(pool, own);
                 path::is_same_page(&result, served) && find_pool(&other, pools).is_some_and(has_same_node)
@@ -266,12 +266,14 @@ impl<'s> Search<'s> {
 }
 
 /// Returns false if a route has another destination. That saves a host with many services the work for each of them.
-fn may_lead_to(route: &Route, content: Content<'_>) -> bool {
+fn may_lead_to(route: &Route, content: ContentSource<'_>) -> bool {
     match (&route.then.end, content) {
         (None, _) => true,
-        (Some(FinalAction::Files(files)), Content::Files(own)) => files.folder == own.folder,
-        (Some(_), Content::Files(_)) => false,
-        (Some(_), Content::Nodes(own)) => route.then.destination_pool() == Some(own) || route.then.node().is_some(),
+        (Some(FinalAction::Files(files)), ContentSource::Files(own)) => files.folder == own.folder,
+        (Some(_), ContentSource::Files(_)) => false,
+        (Some(_), ContentSource::Nodes(own)) => {
+            route.then.destination_pool() == Some(own) || route.then.node().is_some()
+        }
     }
 }
 

@@ -20,13 +20,13 @@ pub(super) struct Backends<'a> {
 
 /// A node address in a form that is equal for the same server.
 #[derive(Clone, Eq, Hash, PartialEq)]
-struct Endpoint<'a> {
+struct BackendAddress<'a> {
     server: (Host, u16),
     /// Each private region has addresses of its own.
     network: Option<&'a RegionName>,
 }
 
-impl<'a> Endpoint<'a> {
+impl<'a> BackendAddress<'a> {
     fn new(catalog: &Catalog, node: &'a Node) -> Self {
         Self {
             server: node.address.server(),
@@ -56,15 +56,15 @@ impl<'a> Backends<'a> {
     }
 
     fn add_pools(&mut self, catalog: &'a Catalog) {
-        let mut pools_by_endpoint: HashMap<Endpoint<'a>, BTreeSet<&'a PoolName>> = HashMap::new();
+        let mut pools_by_address: HashMap<BackendAddress<'a>, BTreeSet<&'a PoolName>> = HashMap::new();
         for (pool, node) in catalog.nodes() {
-            let pools = pools_by_endpoint.entry(Endpoint::new(catalog, node)).or_default();
+            let pools = pools_by_address.entry(BackendAddress::new(catalog, node)).or_default();
             pools.insert(&pool.name);
         }
 
         let mut known = BTreeSet::new();
         for (_, node) in catalog.nodes() {
-            if let Some(pools) = pools_by_endpoint.remove(&Endpoint::new(catalog, node))
+            if let Some(pools) = pools_by_address.remove(&BackendAddress::new(catalog, node))
                 && !known.contains(&pools)
             {
                 let backend = self.add(format!("node {}", node.address));

@@ -21,7 +21,7 @@ pub enum GuardKind {
 }
 
 #[derive(Clone, PartialEq)]
-enum Rule<'a> {
+enum GuardRule<'a> {
     Login(&'a Login),
     Check(&'a ExternalAuth),
     Clients(Vec<&'a ClientPattern>),
@@ -32,7 +32,7 @@ enum Rule<'a> {
 /// One protection.
 #[derive(Clone)]
 pub(super) struct Guard<'a> {
-    rule: Rule<'a>,
+    rule: GuardRule<'a>,
     /// `None`: the listener has it.
     pub(super) route: Option<&'a Route>,
     /// False if it stops a request by the way, and says nothing about how the backend is to be protected.
@@ -42,7 +42,7 @@ pub(super) struct Guard<'a> {
 impl<'a> Guard<'a> {
     pub(super) fn for_certificates(is_meant: bool) -> Self {
         Self {
-            rule: Rule::Certificate,
+            rule: GuardRule::Certificate,
             route: None,
             is_meant,
         }
@@ -65,12 +65,12 @@ impl<'a> Guard<'a> {
         );
 
         let mut rules = Vec::new();
-        rules.extend(then.login.as_ref().map(Rule::Login));
-        rules.extend(then.check.as_ref().map(Rule::Check));
+        rules.extend(then.login.as_ref().map(GuardRule::Login));
+        rules.extend(then.check.as_ref().map(GuardRule::Check));
         if then.rejects() && when.permits_clients() {
-            rules.push(Rule::Clients(when.permitted_clients()));
+            rules.push(GuardRule::Clients(when.permitted_clients()));
         } else if then.rejects() && !is_notice {
-            rules.push(Rule::Refusal);
+            rules.push(GuardRule::Refusal);
         }
 
         rules.into_iter().map(|rule| Self::new(rule, route)).collect()
@@ -78,10 +78,10 @@ impl<'a> Guard<'a> {
 
     /// Creates the protection of a route that serves only these clients.
     pub(super) fn for_clients(route: &'a Route, clients: &'a [ClientPattern]) -> Self {
-        Self::new(Rule::Clients(clients.iter().collect()), route)
+        Self::new(GuardRule::Clients(clients.iter().collect()), route)
     }
 
-    fn new(rule: Rule<'a>, route: &'a Route) -> Self {
+    fn new(rule: GuardRule<'a>, route: &'a Route) -> Self {
         Self {
             rule,
             route: Some(route),
@@ -91,11 +91,11 @@ impl<'a> Guard<'a> {
 
     pub(super) fn kind(&self) -> GuardKind {
         match self.rule {
-            Rule::Login(_) => GuardKind::Login,
-            Rule::Check(_) => GuardKind::Check,
-            Rule::Clients(_) => GuardKind::Clients,
-            Rule::Refusal => GuardKind::Refusal,
-            Rule::Certificate => GuardKind::Certificate,
+            GuardRule::Login(_) => GuardKind::Login,
+            GuardRule::Check(_) => GuardKind::Check,
+            GuardRule::Clients(_) => GuardKind::Clients,
+            GuardRule::Refusal => GuardKind::Refusal,
+            GuardRule::Certificate => GuardKind::Certificate,
         }
     }
 
@@ -112,10 +112,12 @@ impl<'a> Guard<'a> {
     /// pages are usually meant to be reached on a protected host.
     pub(super) fn covers(&self, other: &Self) -> bool {
         match (&self.rule, &other.rule) {
-            (Rule::Refusal, _) | (_, Rule::Refusal) | (Rule::Certificate, Rule::Certificate) => true,
-            (Rule::Login(own), Rule::Login(other)) => admits_no_more(own, other),
-            (Rule::Check(own), Rule::Check(other)) => own.pool == other.pool && own.path == other.path,
-            (Rule::Clients(own), Rule::Clients(other)) => own
+            (GuardRule::Refusal, _) | (_, GuardRule::Refusal) | (GuardRule::Certificate, GuardRule::Certificate) => {
+                true
+            }
+            (GuardRule::Login(own), GuardRule::Login(other)) => admits_no_more(own, other),
+            (GuardRule::Check(own), GuardRule::Check(other)) => own.pool == other.pool && own.path == other.path,
+            (GuardRule::Clients(own), GuardRule::Clients(other)) => own
                 .iter()
                 .all(|client| other.iter().any(|wider| is_range_within(client, wider))),
             _ => false,

@@ -22,7 +22,7 @@ use self::backends::{BackendId, Backends};
 use self::examples::{HostExamples, example_hosts, with_endings};
 use self::guard::Guard;
 pub use self::guard::GuardKind;
-use self::visits::Visit;
+use self::visits::ExampleVisit;
 use super::path;
 use super::protections::HttpsListener;
 use super::rewrites::find_sources;
@@ -113,7 +113,7 @@ pub struct SecondWays<'a> {
 /// The requests for one host at one entrance, or the connections for one server name.
 struct Way<'a> {
     entrance: &'a Entrance,
-    /// Position in [`Search::hosts`].
+    /// Position in [`WaySearch::hosts`].
     host: usize,
     is_connection: bool,
 }
@@ -123,13 +123,13 @@ type Place<'a> = (Vec<u8>, &'a str);
 
 /// The ways to one backend.
 #[derive(Default)]
-struct Arrivals<'a> {
+struct WaysToBackend<'a> {
     /// The positions of the ways, each with the subfolder of the backend that it shows.
     ways: BTreeSet<(usize, Vec<u8>)>,
-    visits: BTreeMap<Place<'a>, Vec<Visit<'a>>>,
+    visits: BTreeMap<Place<'a>, Vec<ExampleVisit<'a>>>,
 }
 
-struct Search<'a> {
+struct WaySearch<'a> {
     table: &'a Table,
     backends: Backends<'a>,
     hosts: Vec<HostExamples<'a>>,
@@ -153,7 +153,7 @@ pub fn find_second_ways<'a>(
         return SecondWays::default();
     }
 
-    let search = Search::new(catalog, table, entrances, roots);
+    let search = WaySearch::new(catalog, table, entrances, roots);
     let mut findings = Findings::default();
     for (backend, arrivals) in search.explore() {
         search.compare_ways(backend, arrivals, &mut findings);
@@ -179,7 +179,7 @@ impl Findings<'_> {
     }
 }
 
-impl<'a> Search<'a> {
+impl<'a> WaySearch<'a> {
     fn new(
         catalog: &'a Catalog,
         table: &'a Table,
@@ -227,8 +227,8 @@ impl<'a> Search<'a> {
     }
 
     /// Sends the example requests of each way, and sorts them by the backends that they reach.
-    fn explore(&self) -> BTreeMap<BackendId, Arrivals<'a>> {
-        let mut by_backend: BTreeMap<BackendId, Arrivals<'a>> = BTreeMap::new();
+    fn explore(&self) -> BTreeMap<BackendId, WaysToBackend<'a>> {
+        let mut by_backend: BTreeMap<BackendId, WaysToBackend<'a>> = BTreeMap::new();
         for (position, way) in self.ways.iter().enumerate() {
             let host = &self.hosts[way.host];
             for (method, client_path) in host.requests(way.is_connection) {
@@ -249,8 +249,8 @@ impl<'a> Search<'a> {
     }
 
     /// Asks for each known path of a backend on all ways to it, and notes the ways that lack a guard.
-    fn compare_ways(&self, backend: BackendId, mut arrivals: Arrivals<'a>, findings: &mut Findings<'a>) {
-        let is_guarded = |visits: &[Visit<'_>]| visits.iter().any(|visit| !visit.guards.is_empty());
+    fn compare_ways(&self, backend: BackendId, mut arrivals: WaysToBackend<'a>, findings: &mut Findings<'a>) {
+        let is_guarded = |visits: &[ExampleVisit<'_>]| visits.iter().any(|visit| !visit.guards.is_empty());
         let guarded = arrivals.visits.iter().filter(|(_, visits)| is_guarded(visits));
         let guarded_paths: Vec<&[u8]> = guarded.map(|((served, _), _)| &served[..]).collect();
         if guarded_paths.is_empty() {
@@ -286,7 +286,7 @@ impl<'a> Search<'a> {
         backend: BackendId,
         subfolder: &[u8],
         (served, method): &Place<'a>,
-        visits: &mut Vec<Visit<'a>>,
+        visits: &mut Vec<ExampleVisit<'a>>,
     ) {
         let Some(wanted) = served.strip_prefix(subfolder).filter(|rest| rest.starts_with(b"/")) else {
             return;
@@ -319,8 +319,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn compare_visits(&self, backend: BackendId, visits: &[Visit<'a>], findings: &mut Findings<'a>) {
-        let mut guards: Vec<(&Guard<'a>, &Visit<'a>)> = Vec::new();
+    fn compare_visits(&self, backend: BackendId, visits: &[ExampleVisit<'a>], findings: &mut Findings<'a>) {
+        let mut guards: Vec<(&Guard<'a>, &ExampleVisit<'a>)> = Vec::new();
         for visit in visits.iter().filter(|visit| visit.shows_intent) {
             for guard in &visit.guards {
                 let is_known = guards.iter().any(|(known, _)| known.is_same(guard));
@@ -357,7 +357,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns true if the `open` request lacks a guard only because the guard itself lets such requests pass.
-    fn is_exception(&self, open: &Visit<'a>, guard: &Guard<'a>, protected: &Visit<'a>) -> bool {
+    fn is_exception(&self, open: &ExampleVisit<'a>, guard: &Guard<'a>, protected: &ExampleVisit<'a>) -> bool {
         let is_same_host = self.ways[open.way].host == self.ways[protected.way].host;
         let is_made_by_guard = |used: &&Conditions| {
             let made = guard.exceptions();
@@ -367,7 +367,7 @@ impl<'a> Search<'a> {
         open.exceptions.iter().any(is_made_by_guard)
     }
 
-    fn describe(&self, visit: &Visit<'a>) -> ExampleRequest<'a> {
+    fn describe(&self, visit: &ExampleVisit<'a>) -> ExampleRequest<'a> {
         let way = &self.ways[visit.way];
         let client_path = String::from_utf8_lossy(&path::to_encoded(&visit.client_path)).into_owned();
         ExampleRequest {

@@ -11,9 +11,9 @@ use super::super::rewrites::served_path;
 use super::super::table::{RouteDecision, RouteEntry, Table};
 use super::backends::Backends;
 use super::guard::Guard;
-use super::visits::{Example, Reached, Visit};
+use super::visits::{Example, ExampleVisit, Reached};
 use super::wishes::Wish;
-use super::{Entrance, OTHER_HOST, Search};
+use super::{Entrance, OTHER_HOST, WaySearch};
 use crate::model::{
     ClientPattern, Conditions, FinalAction, ListName, ListenerName, NamedMatcher, NodeId, PoolName, RegionName, Scheme,
     TextPattern,
@@ -61,9 +61,13 @@ pub(super) fn is_passed_through(table: &Table, entrance: &Entrance, host: &str) 
     decision.end.is_some_and(|end| end.route.then.is_passthrough())
 }
 
-impl<'a> Search<'a> {
+impl<'a> WaySearch<'a> {
     /// Routes a request that meets these wishes. Returns its routes, and its visit if it reaches a backend.
-    pub(super) fn send(&self, example: Example<'a, '_>, wishes: &[&Wish<'a>]) -> (RouteDecision, Option<Visit<'a>>) {
+    pub(super) fn send(
+        &self,
+        example: Example<'a, '_>,
+        wishes: &[&Wish<'a>],
+    ) -> (RouteDecision, Option<ExampleVisit<'a>>) {
         let Some(probes_left) = self.probes_left.get().checked_sub(1) else {
             return (RouteDecision::default(), None);
         };
@@ -98,7 +102,12 @@ impl<'a> Search<'a> {
     }
 
     /// Finds what a routed request reaches, and its guards.
-    fn follow(&self, example: Example<'a, '_>, probe: &Probe<'_>, decision: &RouteDecision) -> Option<Visit<'a>> {
+    fn follow(
+        &self,
+        example: Example<'a, '_>,
+        probe: &Probe<'_>,
+        decision: &RouteDecision,
+    ) -> Option<ExampleVisit<'a>> {
         let Example {
             way,
             method,
@@ -131,7 +140,7 @@ impl<'a> Search<'a> {
 
         // The data plane protects such a substitute itself.
         reaches.retain(|reached| !reached.is_substitute || missing.of_fallback.is_empty());
-        Some(Visit {
+        Some(ExampleVisit {
             way,
             method,
             client_path: client_path.to_vec(),

@@ -6,7 +6,7 @@
 
 use std::{iter, ptr};
 
-use super::Search;
+use super::WaySearch;
 use super::backends::BackendId;
 use super::guard::Guard;
 use super::wishes::Wish;
@@ -25,7 +25,7 @@ pub(super) struct Example<'a, 'p> {
 
 /// A request that reaches a backend if it passes its guards.
 #[derive(Clone)]
-pub(super) struct Visit<'a> {
+pub(super) struct ExampleVisit<'a> {
     pub(super) way: usize,
     pub(super) method: &'a str,
     pub(super) client_path: Vec<u8>,
@@ -42,7 +42,7 @@ pub(super) struct Visit<'a> {
     pub(super) is_respelled: bool,
 }
 
-impl Visit<'_> {
+impl ExampleVisit<'_> {
     fn has_same_end(&self, other: &Self) -> bool {
         self.end.map(ptr::from_ref) == other.end.map(ptr::from_ref)
     }
@@ -65,9 +65,9 @@ pub(super) struct Reached {
     pub(super) is_substitute: bool,
 }
 
-impl<'a> Search<'a> {
+impl<'a> WaySearch<'a> {
     /// Returns the visit of a plain request, and those that differ from it because of wishes.
-    pub(super) fn visit(&self, way: usize, method: &'a str, client_path: &[u8]) -> Vec<Visit<'a>> {
+    pub(super) fn visit(&self, way: usize, method: &'a str, client_path: &[u8]) -> Vec<ExampleVisit<'a>> {
         let example = Example {
             way,
             method,
@@ -100,7 +100,7 @@ impl<'a> Search<'a> {
         example: Example<'a, '_>,
         chosen: &[&Wish<'a>],
         exceptions: &[Wish<'a>],
-        visits: &mut Vec<Visit<'a>>,
+        visits: &mut Vec<ExampleVisit<'a>>,
     ) {
         let (decision, visit) = self.send(example, chosen);
         if let Some(visit) = visit {
@@ -122,7 +122,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn add_if_new<'a>(visits: &mut Vec<Visit<'a>>, mut visit: Visit<'a>, wishes: &[&Wish<'a>]) {
+fn add_if_new<'a>(visits: &mut Vec<ExampleVisit<'a>>, mut visit: ExampleVisit<'a>, wishes: &[&Wish<'a>]) {
     for wish in wishes {
         if let Some(clients) = wish.clients() {
             visit.guards.push(Guard::for_clients(wish.route, clients));
