@@ -339,7 +339,8 @@ impl ListedName {
             PanicMode::Closed => NodeRank::OutOfReach,
         };
 
-        for node in pool.instances.iter() {
+        // A former PostgreSQL primary would accept writes, and lose them.
+        for node in pool.instances.iter().filter(|node| !pool.is_outdated_primary(node)) {
             let region = node.settings().region.as_ref().unwrap_or(view.regions().own());
             let (rank, _) = rank_node(node, region, dead);
             let target = WeightedTarget {
@@ -567,6 +568,41 @@ mod tests {
             v4(&of_nodes(&[("a", "eu", "192.0.2.1:80", 'D')], closed), EU_CLIENT),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn a_former_primary_is_in_no_answer() {
+        use evenkeel_core::model::{Check, CheckKind, Health, NodeKey, Observation};
+        use evenkeel_core::model::{PostgresCheck, PostgresRole, ReplicationState};
+        use evenkeel_core::view::{Event, ViewChanges};
+
+        let nodes = [("a", "eu", "192.0.2.1:5432", 'U'), ("b", "us", "192.0.2.2:5432", 'U')];
+        let view = view(&nodes, regions(), Vec::new(), |pool| {
+            pool.checks = Check::of(CheckKind::Postgres(PostgresCheck::default())).into();
+        });
+        let mut changes = ViewChanges::default();
+        for (timeline, (id, _, address, _)) in (1..).zip(nodes) {
+            let observation = Observation {
+                vote: Some(Health::Up),
+                reached_before: true,
+                replication: Some(ReplicationState {
+                    role: PostgresRole::Primary,
+                    timeline,
+                }),
+                ..Observation::default()
+            };
+            let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());
+            changes.add(&view, Event::Observed { node, observation });
+        }
+
+        let view = Arc::new(view.with_changes(changes, sys::now()));
+        let directory = Directory::new(
+            &settings(vec![listed("edge.example", Some("web"))]),
+            view,
+            Vec::new(),
+            sys::now(),
+        );
+        assert_eq!(v4(&directory, EU_CLIENT), ["192.0.2.2"]);
     }
 
     #[test]
