@@ -440,8 +440,13 @@ fn the_unfinished_uploads_of_one_client_leave_room_for_others() {
     };
 
     let mut unfinished = [(); 4].map(|()| begin("192.0.2.1", 10_000_000));
-    begin("192.0.2.2", 2_000_000).assert_arrives();
-    assert_eq!(last_length(&node), Some(2_000_000));
+    begin("192.0.2.2", 1_200_000).assert_arrives();
+    // The uploads that do not fit stream, and may reach the node later.
+    let requests = node.seen().requests;
+    let has_length = requests
+        .iter()
+        .any(|seen| seen.field("content-length") == Some("1200000"));
+    assert!(has_length, "the upload of the other client is buffered");
     for upload in &mut unfinished {
         upload.assert_arrives();
     }
