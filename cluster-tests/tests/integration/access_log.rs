@@ -357,6 +357,7 @@ fn an_http_2_client_that_leaves_during_a_connection_attempt_is_logged_as_gone() 
     let file = folder.path().join("access.log");
     let settings = Settings::one("web", "http", [address])
         .pool_line("connect_timeout = \"1m\"")
+        .pool_line("buffer_wait = \"10ms\"")
         .listener_line(format!("access_log = {{ to = \"file:{}\" }}", file.display()));
     let peer = Peer::start(&settings);
     let client = Http2::connect(peer.listener("web"));

@@ -349,7 +349,8 @@ fn requests_get_503_if_the_queue_is_full_or_times_out() {
         let pool = with_nodes(pool, &nodes, &[&["max_connections = 1"]]);
         let peer = Peer::start(&Settings::default().serve("http", pool));
         let mut active = RawClient::connect(peer.listener("web"));
-        let incomplete = "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell";
+        let incomplete =
+            "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\nIncremental: ?1\r\n\r\n5\r\nhell";
         active.send(incomplete).expect("the request is sent");
         wait_until("the node to be full", || nodes[0].inspect(|seen| seen.in_flight) == 1);
         let began = sys::now();

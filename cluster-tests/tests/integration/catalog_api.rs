@@ -833,7 +833,8 @@ fn a_drain_ends_when_no_peer_has_active_requests_on_the_node() {
     };
     let in_flight = |peer: usize| cluster.json(peer, "/api/v1/nodes/web-1")["in_flight"].clone();
 
-    let incomplete = "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell";
+    let incomplete =
+        "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\nIncremental: ?1\r\n\r\n5\r\nhell";
     let mut uploads = [send(first, incomplete), send(second, incomplete)];
     wait_until("the uploads to reach the node", || {
         in_flight(first) == 1 && in_flight(second) == 1

@@ -36,7 +36,9 @@ fn a_service_that_restarts_accepts_connections_until_all_of_them_are_short() {
         let before = node.inspect(|seen| seen.requests_total);
         let mut client = RawClient::connect(address);
         client
-            .send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell")
+            .send(
+                "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\nIncremental: ?1\r\n\r\n5\r\nhell",
+            )
             .unwrap();
         wait_until("the upload to reach the node", || {
             node.inspect(|seen| seen.requests_total) > before

@@ -614,6 +614,7 @@ fn a_retry_resends_the_whole_chunked_body_and_no_pipelined_request() {
     let pool = Pool::new("web")
         .unchecked()
         .line("retries = 2")
+        .line("buffer_wait = '1s'")
         .nodes(bad.iter().map(TestNode::address));
     let pool = pool.node(&good.address().to_string(), &["backup = true"]);
     let peer = Peer::start(&Settings::default().serve("http", pool));

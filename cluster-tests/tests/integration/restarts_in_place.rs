@@ -344,7 +344,7 @@ fn a_drain_waits_for_requests_of_the_old_process() {
     let in_flight = || peer.peer.json("/api/v1/nodes/web-1")["in_flight"].clone();
     let mut upload = RawClient::connect(peer.address());
     upload
-        .send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell")
+        .send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\nIncremental: ?1\r\n\r\n5\r\nhell")
         .unwrap();
     wait_until("the upload", || in_flight() == 1);
     let output = peer.restart();

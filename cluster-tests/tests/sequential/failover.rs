@@ -320,7 +320,8 @@ fn a_failed_switch_is_rolled_back_and_graceful_mode_drains_first() {
         set_driver_file("fail", false, "");
         // This request stays active until its last byte is sent.
         let mut client = cluster.client().within(|| RawClient::connect(cluster.traffic(0)));
-        let incomplete = "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell";
+        let incomplete =
+            "POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\nIncremental: ?1\r\n\r\n5\r\nhell";
         client.send(incomplete).expect("the peer accepts the request");
         wait_until("an active request", || {
             cluster.json(0, "/api/v1/nodes/web-1")["in_flight"].as_u64() >= Some(1)
