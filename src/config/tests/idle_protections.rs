@@ -58,13 +58,13 @@ fn the_hazard_of_a_site_names_the_site_and_the_path() {
 host = "shop.example.com"
 https = false
 pool = "web"
-path = [{ path = "/admin/.*", login.users = "ada" }]
+path = [{ path = "/(admin|staff)", refuse = 403 }]
 "#;
     assert_eq!(
         idle_protections(&format!("{GOOD}{site}")),
         [
-            "site \"shop.example.com\": its protection has no effect: \"/admin/.*\" looks like a regular expression, but \
-             is compared as a text"
+            "site \"shop.example.com\": its protection has no effect: \"/(admin|staff)\" looks like a regular \
+             expression, but is compared as a text"
         ]
     );
 }

@@ -293,13 +293,15 @@ then = {{ refuse = 403 }}
     };
     for when in ["", "client = \"203.0.113.0/24\"", "path = \"/admin\""] {
         let messages = warnings(&text(when));
-        let [message] = &messages[..] else {
-            panic!("{when}: {messages:?}")
+        let [message, hazards @ ..] = &messages[..] else {
+            panic!("{when}: no warning")
         };
         assert!(
             message.contains("route \"block\"") && message.ends_with("add `listener`"),
             "{when}: {message}"
         );
+        // The refusal of a path is a protection, unlike a block list.
+        assert_eq!(hazards.len(), usize::from(when.starts_with("path")), "{messages:?}");
     }
     assert_eq!(
         warnings(&text("listener = \"web\", client = \"203.0.113.0/24\"")),

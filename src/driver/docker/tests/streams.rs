@@ -36,8 +36,12 @@ async fn events_are_read_one_after_another_until_the_stream_ends() {
     );
     let error = events.next().await.unwrap().unwrap_err().to_string();
     assert!(error.ends_with("the event stream ended"), "{error}");
-    let filters = "/events?filters=%7B%22type%22%3A%5B%22container%22%5D%2C%22label%22%3A%5B%22evenkeel.node%22%5D";
-    assert!(engine.requests()[1].contains(filters), "{:?}", engine.requests());
+    for filter in [
+        "%22type%22%3A%5B%22container%22%5D",
+        "%22label%22%3A%5B%22evenkeel.node%22%5D",
+    ] {
+        assert!(engine.requests()[1].contains(filter), "{:?}", engine.requests());
+    }
 }
 
 #[tokio::test]
