@@ -15,3 +15,8 @@ pub fn variable(name: &str) -> Option<OsString> {
 pub fn is_soak() -> bool {
     variable("EVENKEEL_SOAK").is_some_and(|value| !value.is_empty())
 }
+
+/// Returns whether tests allow only the promised times (`EVENKEEL_TEST_EXACT_TIMES=1`).
+pub(crate) fn has_exact_times() -> bool {
+    variable("EVENKEEL_TEST_EXACT_TIMES").is_some_and(|value| !value.is_empty())
+}

@@ -15,7 +15,6 @@ pub mod container_engine;
 pub mod debian_machine;
 pub mod delayed_path;
 pub mod disk;
-mod disturbance;
 pub mod dns;
 pub mod docker;
 pub mod environment;

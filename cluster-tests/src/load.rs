@@ -356,13 +356,14 @@ mod tests {
 
     use super::*;
     use crate::node::{Behavior, TestNode};
-    use crate::turns::run_alone;
+    use crate::time_limit::assert_at_most;
+    use crate::turns::run_beside_others;
     use crate::wait::wait_until;
 
     #[test]
     #[ignore = "system: measures time"]
-    fn a_slow_node_does_not_reduce_the_request_rate() {
-        run_alone(|| {
+    fn timed_a_slow_node_does_not_reduce_the_request_rate() {
+        run_beside_others(|| {
             let node = TestNode::start("slow");
             node.set_behavior("*", Behavior::delayed(400));
             let load = Load::start(&Plan {
@@ -377,7 +378,11 @@ mod tests {
                 "200 requests per second that take 400 ms mean 80 concurrent requests"
             );
             let offered = LoadStatistics::of(&outcomes);
-            crate::assert_in_time!((190.0..210.0).contains(&offered.rate()), "{offered}");
+            assert_at_most(
+                &format!("deviation from the rate, with {offered}"),
+                (offered.rate() - 200.0).abs(),
+                10.0,
+            );
         });
     }
 

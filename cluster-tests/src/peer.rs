@@ -118,7 +118,7 @@ impl Peer {
 
     #[track_caller]
     fn await_ready(mut process: Process, began: Instant) -> Self {
-        process.wait_log("the line `ready`", wait::WAIT_TIMEOUT, |log| {
+        process.wait_log("the line `ready`", 2 * wait::WAIT_TIMEOUT, |log| {
             log.lines().any(|line| line == "ready").then_some(())
         });
         let ready_after = began.elapsed();

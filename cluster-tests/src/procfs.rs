@@ -83,33 +83,6 @@ pub fn cpu_time_of_threads(pid: u32, name: &str) -> Duration {
         .sum()
 }
 
-/// Measures the CPU time that the host of a virtual machine gives to others (steal time). Times measured meanwhile say
-/// nothing about a program.
-#[derive(Clone, Copy, Debug)]
-pub struct Stolen(u64, u64);
-
-impl Stolen {
-    /// Starts a measurement.
-    pub fn begin() -> Self {
-        let stat = fs::read_to_string("/proc/stat").expect("can read /proc/stat");
-        let first = stat.lines().next().unwrap_or_default();
-        // proc(5): user, nice, system, idle, iowait, irq, softirq, steal; guests are in the first two.
-        let ticks: Vec<u64> = first
-            .split_whitespace()
-            .skip(1)
-            .take(8)
-            .filter_map(|ticks| ticks.parse().ok())
-            .collect();
-        Self(ticks.get(7).copied().unwrap_or(0), ticks.iter().sum())
-    }
-
-    /// Returns whether more than 5 % of the CPU time was stolen since the start, so that measured times are invalid.
-    pub fn is_much(self) -> bool {
-        let Self(stolen, all) = Self::begin();
-        20 * (stolen - self.0) > all - self.1
-    }
-}
-
 /// Returns the bytes received and sent by an interface in the network namespace of the calling thread.
 pub fn interface_bytes(interface: &str) -> (u64, u64) {
     let columns = interface_columns(interface);

@@ -1,61 +1,106 @@
-//! Assertions about time. Theirs is the only failure after which [`crate::turns`] runs a test again.
+//! Limits on time, CPU time and rates in tests with real processes.
+//!
+//! A test states the value that an optimized program promises on an idle machine. By default it allows ten times as
+//! much, so that a busy machine does not fail it. With `EVENKEEL_TEST_EXACT_TIMES=1` it allows exactly that value.
+//!
+//! The name of such a test begins with `timed_` or `soak_timed_`, by which `.ci/run` selects it.
 
-use std::cell::RefCell;
-use std::fmt;
-use std::panic::Location;
+use std::thread;
+use std::time::Duration;
 
-/// Asserts that something was fast enough. It has the arguments of `assert!`, with a message.
+use crate::environment;
+use crate::wait::WAIT_TIMEOUT;
+
+/// How many times worse than promised a result may be on a busy machine.
+const BUSY_FACTOR: u32 = 10;
+
+/// Returns whether limits are exact, for a promise that is no number, such as "no election".
 ///
-/// The test goes on and fails at its end, so that a slow run cannot hide a wrong result. Outside the thread that has
-/// taken a [turn](crate::turns), it panics at once.
-#[macro_export]
-macro_rules! assert_in_time {
-    ($is_in_time:expr, $($message:tt)+) => {
-        $crate::time_limit::check($is_in_time, || format!($($message)+))
-    };
-}
-
-/// The time limits that a test has missed, each with its place in the source.
-#[derive(Debug, Default)]
-pub(crate) struct TooSlow(Vec<String>);
-
-impl fmt::Display for TooSlow {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "too slow at {}", self.0.join("; "))
-    }
-}
-
-thread_local! {
-    /// `None` outside [`collect`].
-    static MISSED: RefCell<Option<TooSlow>> = const { RefCell::new(None) };
-}
-
-/// The function behind [`assert_in_time!`].
+/// It fails a test with a wrong name, because that test would never run with exact limits.
 #[track_caller]
-pub fn check(is_in_time: bool, message: impl FnOnce() -> String) {
-    if is_in_time {
-        return;
+pub fn is_exact() -> bool {
+    // The thread of a test has its path as a name. The threads that a test starts have no such name.
+    let thread = thread::current();
+    if let Some((_, test)) = thread.name().and_then(|path| path.rsplit_once("::")) {
+        assert!(
+            test.trim_start_matches("soak_").starts_with("timed_"),
+            "{test} has a time limit; begin its name with `timed_` or `soak_timed_`"
+        );
     }
-    let text = format!("{}: {}", Location::caller(), message());
-    MISSED.with_borrow_mut(|missed| match missed {
-        Some(missed) => missed.0.push(text),
-        None => panic!("{}", TooSlow(vec![text])),
-    });
+    environment::has_exact_times()
 }
 
-/// Runs a test, and returns the limits that it has missed. A panic is not caught.
-pub(crate) fn collect(test: impl FnOnce()) -> Result<(), TooSlow> {
-    MISSED.set(Some(TooSlow::default()));
-    test();
-    MISSED.take().filter(|missed| !missed.0.is_empty()).map_or(Ok(()), Err)
+#[track_caller]
+fn factor() -> u32 {
+    if is_exact() { 1 } else { BUSY_FACTOR }
+}
+
+/// Returns the time that this run allows for something that is promised within `promised`.
+#[track_caller]
+pub fn allowed(promised: Duration) -> Duration {
+    promised * factor()
+}
+
+/// Returns how long to wait for something that is promised within `promised`. That is longer than any run allows, so
+/// that a slow run fails with its measured time.
+pub const fn timeout_for(promised: Duration) -> Duration {
+    promised.saturating_mul(BUSY_FACTOR).saturating_add(WAIT_TIMEOUT)
+}
+
+/// Asserts that `took` is at most the [`allowed`] time.
+#[track_caller]
+pub fn assert_in_time(what: &str, took: Duration, promised: Duration) {
+    let allowed = allowed(promised);
+    assert!(
+        took <= allowed,
+        "{what}: {took:?}, but {promised:?} is promised and {allowed:?} is allowed"
+    );
+}
+
+/// Asserts an upper limit on a number that a busy machine raises, such as CPU usage or the share of slow requests.
+#[track_caller]
+pub fn assert_at_most(what: &str, measured: f64, promised: f64) {
+    let allowed = promised * f64::from(factor());
+    assert!(
+        measured <= allowed,
+        "{what}: {measured}, but at most {promised} is promised and {allowed} is allowed"
+    );
+}
+
+/// Asserts a lower limit on a rate that a busy machine lowers.
+#[track_caller]
+pub fn assert_at_least(what: &str, measured: f64, promised: f64) {
+    let allowed = promised / f64::from(factor());
+    assert!(
+        measured >= allowed,
+        "{what}: {measured}, but at least {promised} is promised and {allowed} is allowed"
+    );
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    const PROMISED: Duration = Duration::from_secs(3);
+
     #[test]
-    #[should_panic(expected = "took 3 s")]
-    fn a_limit_that_another_thread_misses_is_not_lost() {
-        let in_thread = || std::thread::spawn(|| assert_in_time!(false, "took {} s", 3)).join();
-        let _ = super::collect(|| in_thread().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    fn timed_results_at_their_limits_pass() {
+        let factor: u32 = if is_exact() { 1 } else { 10 };
+        assert_in_time("an election", PROMISED * factor, PROMISED);
+        assert_at_most("CPU usage", 2.0 * f64::from(factor), 2.0);
+        assert_at_least("the rate", 50.0 / f64::from(factor), 50.0);
+        assert!(timeout_for(PROMISED) > allowed(PROMISED));
+    }
+
+    #[test]
+    #[should_panic(expected = "an election: 31s, but 3s is promised")]
+    fn timed_results_over_ten_times_the_promise_fail() {
+        assert_in_time("an election", Duration::from_secs(31), PROMISED);
+    }
+
+    #[test]
+    #[should_panic(expected = "begin its name with `timed_`")]
+    fn a_test_with_a_limit_needs_the_prefix() {
+        assert_in_time("an election", Duration::ZERO, PROMISED);
     }
 }

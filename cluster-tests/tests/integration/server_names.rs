@@ -12,7 +12,8 @@ use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::raw::{End, RawClient};
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
 use cluster_tests::{need, ports, procfs, report, tcp_server};
 use rustix::process::Signal;
 use rustls::ClientConnection;
@@ -307,7 +308,7 @@ fn explain_shows_what_happens_to_a_connection() {
 
 #[test]
 #[ignore = "system: needs thousands of open files"]
-fn half_a_client_hello_occupies_little_memory_for_ten_seconds() {
+fn timed_half_a_client_hello_occupies_little_memory_for_ten_seconds() {
     const CLIENTS: usize = 1_000;
     need::open_files(4 * CLIENTS as u64);
     let site = Site::start();
@@ -319,8 +320,9 @@ fn half_a_client_hello_occupies_little_memory_for_ten_seconds() {
         client
     };
     let mut clients: Vec<RawClient> = (0..CLIENTS).map(connect).collect();
-    let waited = wait_until("the timeouts", || {
-        site.peer.failures("timeouts_handshake") == CLIENTS as u64
+    let (handshake_timeout, delay_max) = (Duration::from_secs(10), Duration::from_secs(5));
+    let ((), waited) = wait_for("the timeouts", handshake_timeout + timeout_for(delay_max), || {
+        (site.peer.failures("timeouts_handshake") == CLIENTS as u64).then_some(())
     });
     let growth = procfs::peak_resident_bytes(site.peer.pid()).saturating_sub(before);
     report::line(&format!(
@@ -332,7 +334,10 @@ fn half_a_client_hello_occupies_little_memory_for_ten_seconds() {
             .iter_mut()
             .all(|client| matches!(client.end(WAIT_TIMEOUT), End::Closed | End::Reset))
     );
-    // A busy machine needs some time to accept the connections, and to answer the API.
-    assert!(waited < Duration::from_secs(15), "{waited:?}");
+    assert_in_time(
+        "delay of the timeouts",
+        waited.saturating_sub(handshake_timeout),
+        delay_max,
+    );
     assert!(growth < 56 << 20, "{growth} bytes");
 }

@@ -30,8 +30,8 @@ const FAILURE: Duration = Duration::from_secs(5);
 const FAILURE_SOAK: Duration = Duration::from_secs(200);
 /// Maximum time until a peer asks a failing name server again.
 const NEXT_QUERY_MAX: Duration = Duration::from_secs(20);
-/// Maximum time for a response that no server sends. A request that waits for a server does so for five seconds.
-const LOCAL_RESPONSE_MAX: Duration = Duration::from_secs(4);
+/// Makes a request that wrongly waits for a server outlast the timeout of its client.
+const LONG_QUEUE: &str = "queue_timeout = \"1m\"";
 
 /// A network with a name server, a peer, and servers.
 struct Site {
@@ -365,13 +365,15 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
     let name = format!("web.test:{port}");
     let web = Pool::new("web")
         .checked_fast()
+        .line(LONG_QUEUE)
         .node(&name, &[])
         .node(&spare.address().to_string(), &["backup = true"]);
     let closed = Pool::new("closed")
         .checked_fast()
+        .line(LONG_QUEUE)
         .line("panic = \"closed\"")
         .node(&name, &[]);
-    let open = Pool::new("open").checked_fast().node(&name, &[]);
+    let open = Pool::new("open").checked_fast().line(LONG_QUEUE).node(&name, &[]);
     let settings = Settings::default()
         .serve("http", web)
         .serve("http", closed)
@@ -405,13 +407,7 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
     assert!(table.lines().any(has_row), "{table}");
 
     let ask = |peer: &Peer, pool: &str| {
-        let began = sys::now();
         let response = RawClient::connect(peer.listener(pool)).get("/");
-        assert!(
-            began.elapsed() < LOCAL_RESPONSE_MAX,
-            "a response of {pool} took {:?}",
-            began.elapsed()
-        );
         (response.status, response.field("node").unwrap_or_default().to_owned())
     };
     for _ in 0..20 {

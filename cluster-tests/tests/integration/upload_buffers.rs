@@ -15,8 +15,9 @@ use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::Settings;
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
-use cluster_tests::{assert_in_time, need, ports};
+use cluster_tests::{need, ports};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -285,7 +286,7 @@ fn start_gunicorn() -> (Process, SocketAddr) {
 
 #[test]
 #[ignore = "system: needs gunicorn"]
-fn gunicorn_gets_whole_uploads_without_a_length_and_a_slow_one_delays_nobody() {
+fn timed_gunicorn_gets_whole_uploads_without_a_length_and_a_slow_one_delays_nobody() {
     let (_gunicorn, address) = start_gunicorn();
     let peer = start_peer(address, "");
     for bytes in [3_000_000, 300_000_000] {
@@ -309,7 +310,7 @@ fn gunicorn_gets_whole_uploads_without_a_length_and_a_slow_one_delays_nobody() {
         let began = sys::now();
         assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
         let waited = began.elapsed();
-        assert_in_time!(waited < Duration::from_secs(1), "{waited:?}");
+        assert_in_time("a request beside a slow upload", waited, Duration::from_secs(1));
 
         slow.send(1_500_000);
         assert_eq!(slow.finish(), (200, "4000000".to_owned()));

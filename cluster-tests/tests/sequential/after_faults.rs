@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
+use cluster_tests::time_limit::allowed;
 use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
 use cluster_tests::{binary, report};
@@ -293,7 +294,7 @@ fn run((name, cause, spared): Fault) {
             break;
         }
         assert!(
-            ended.elapsed() < WHOLE_AGAIN_MAX,
+            ended.elapsed() < allowed(WHOLE_AGAIN_MAX),
             "after \"{name}\":\n{}",
             left.join("\n")
         );
@@ -309,7 +310,7 @@ fn run((name, cause, spared): Fault) {
 
 #[test]
 #[ignore = "soak: takes minutes"]
-fn soak_a_cluster_is_whole_two_minutes_after_any_fault() {
+fn soak_timed_a_cluster_is_whole_two_minutes_after_any_fault() {
     run_alone(|| {
         std::fs::create_dir_all(machines()).expect("can create a folder");
         std::fs::write(machines().join("driver"), DRIVER).expect("can write the driver");

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
+use cluster_tests::report;
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::wait_until;
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -46,7 +47,7 @@ fn read_all(cluster: &Cluster, peer: usize, missing: Option<usize>) -> Duration 
         let response = cluster.send(peer, &Request::get(path));
         let took = began.elapsed();
         assert_eq!(response.status, 200, "{path}: {}", response.json);
-        assert_in_time!(took <= Duration::from_secs(1), "{path} took {took:?}");
+        assert_in_time(path, took, Duration::from_secs(1));
         slowest = slowest.max(took);
         if let Some(missing) = missing.filter(|_| READS_WITH_MISSING_PEERS.contains(&path)) {
             let missing_peers = response.json["missing_peers"].as_array().cloned().unwrap_or_default();
@@ -65,7 +66,7 @@ fn sees_dead(cluster: &Cluster, observer: usize, peer: usize) -> bool {
 
 #[test]
 #[ignore = "system: needs root"]
-fn reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
+fn timed_reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
     run_beside_others(|| {
         let shape = Shape {
             peers: 3,

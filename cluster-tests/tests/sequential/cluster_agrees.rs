@@ -7,15 +7,16 @@ use std::time::Duration;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::load::{Load, LoadStatistics, Plan, failures};
 use cluster_tests::raw::RawClient;
-use cluster_tests::turns::{run_alone, run_beside_others};
+use cluster_tests::report;
+use cluster_tests::time_limit::assert_in_time;
+use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 #[test]
 #[ignore = "system: needs root"]
-fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
-    run_alone(|| {
+fn timed_three_peers_agree_on_peers_and_nodes_within_two_seconds() {
+    run_beside_others(|| {
         let began = sys::now();
         let shape = Shape {
             peers: 3,
@@ -43,13 +44,13 @@ fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
             "time until all peers agree, with the start of the network and the nodes",
             format!("{took:?}"),
         );
-        assert_in_time!(took < Duration::from_secs(2), "{took:?}");
+        assert_in_time("agreement", took, Duration::from_secs(2));
     });
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
+fn timed_a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
     run_beside_others(|| {
         let shape = Shape {
             peers: 5,
@@ -85,13 +86,13 @@ fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
                 format!("{:?}", began.elapsed()),
             );
         }
-        assert_in_time!(slowest <= Duration::from_secs(1), "{slowest:?}");
+        assert_in_time("detection of a killed peer", slowest, Duration::from_secs(1));
     });
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
+fn timed_every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
     run_beside_others(|| {
         let shape = Shape {
             peers: 5,
@@ -127,7 +128,7 @@ fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
         }
         let took = began.elapsed();
         report::figure("time until all five peers show 200 connections", format!("{took:?}"));
-        assert_in_time!(took < Duration::from_secs(2), "{took:?}");
+        assert_in_time("the count at all peers", took, Duration::from_secs(2));
         for _ in 0..20 {
             pause(Duration::from_millis(250));
             let counts: Vec<_> = (0..5).filter_map(connection_count).collect();
@@ -139,7 +140,7 @@ fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
+fn timed_a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
     run_beside_others(|| {
         let shape = Shape {
             peers: 3,
@@ -195,7 +196,7 @@ fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
             let failed = failures(outcomes, 10);
             assert!(failed.is_empty(), "{failed:?}");
         }
-        assert_in_time!(detected_after <= Duration::from_millis(500), "{detected_after:?}");
+        assert_in_time("detection of a killed node", detected_after, Duration::from_millis(500));
     });
 }
 

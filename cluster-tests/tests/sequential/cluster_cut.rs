@@ -6,9 +6,10 @@ use std::time::Duration;
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::raw::get_once;
+use cluster_tests::report;
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::json;
 
@@ -44,7 +45,7 @@ fn heal_and_expect_agreement(cluster: &Cluster, figure: &str) {
     cluster.network().heal();
     let took = cluster.wait_for_agreement(WAIT_TIMEOUT);
     report::figure(figure, format!("{took:?}"));
-    assert_in_time!(took <= AGREED_MAX, "{took:?}");
+    assert_in_time(figure, took, AGREED_MAX);
 }
 
 /// Asserts that a client gets a response through each of these peers.
@@ -113,7 +114,7 @@ fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() {
+fn timed_partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
         partition(&cluster);
@@ -131,7 +132,7 @@ fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() 
 
 #[test]
 #[ignore = "soak: needs root"]
-fn soak_more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
+fn soak_timed_more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
     run_alone(|| {
         // Longer than the timeout of a dial and the pause after it, so that dials are in progress when the network is
         // healed.
@@ -155,7 +156,7 @@ fn soak_more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_one_way_network_failure_marks_no_peer_dead() {
+fn timed_a_one_way_network_failure_marks_no_peer_dead() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
         cluster.network().cut_one_way(0, 1);
@@ -219,7 +220,7 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
 
 #[test]
 #[ignore = "soak: takes a minute"]
-fn soak_peers_agree_within_two_seconds_after_a_flapping_partition() {
+fn soak_timed_peers_agree_within_two_seconds_after_a_flapping_partition() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
         let began = sys::now();
@@ -239,7 +240,7 @@ fn soak_peers_agree_within_two_seconds_after_a_flapping_partition() {
             "time until all peers agree after the flapping ends",
             format!("{took:?}"),
         );
-        assert_in_time!(took <= AGREED_MAX, "{took:?}");
+        assert_in_time("agreement", took, AGREED_MAX);
         for peer in 0..5 {
             let children = cluster.json(peer, "/api/health/detailed")["children"].clone();
             assert!(

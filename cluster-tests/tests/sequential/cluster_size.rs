@@ -8,9 +8,10 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
+use cluster_tests::time_limit::assert_at_most;
 use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{pause, wait_for};
-use cluster_tests::{assert_in_time, need, procfs, report};
+use cluster_tests::{need, procfs, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -21,9 +22,9 @@ const MEASURING_TIME: Duration = Duration::from_secs(10);
 /// Maximum traffic of one peer to all others, including the overhead of QUIC and UDP. It does not depend on the
 /// machine. The leader of 20 peers sends 107 KB/s, which misses the target.
 const BYTES_PER_SECOND_MAX: u64 = 115_000;
-/// Maximum CPU usage in percent of one core. A build with few optimizations needs 4 to 12. This limit only shows that a
-/// peer is mostly idle; `docs/internals/cluster.md` has measurements of a release build.
-const CPU_PERCENT_MAX: f64 = 30.0;
+/// Maximum CPU usage in percent of one core. It is about twice the measurement in `docs/internals/cluster.md`, which
+/// misses the target.
+const CPU_PERCENT_MAX: f64 = 15.0;
 
 /// Returns the number of peers and of nodes.
 fn size() -> (u8, u16) {
@@ -96,7 +97,7 @@ fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -
 
 #[test]
 #[ignore = "soak: needs thousands of open files"]
-fn soak_many_peers_agree_on_many_nodes_quickly_at_low_cost() {
+fn soak_timed_many_peers_agree_on_many_nodes_quickly_at_low_cost() {
     run_alone(|| {
         // The peers and nodes take most of a core, and the peers lose their links with less.
         need::open_files(8_192);
@@ -197,6 +198,6 @@ fn soak_many_peers_agree_on_many_nodes_quickly_at_low_cost() {
             bytes <= BYTES_PER_SECOND_MAX as f64,
             "{bytes} bytes per second to other peers"
         );
-        assert_in_time!(cpu <= CPU_PERCENT_MAX, "CPU usage is {cpu} percent of a core");
+        assert_at_most("CPU usage in percent of a core", cpu, CPU_PERCENT_MAX);
     });
 }

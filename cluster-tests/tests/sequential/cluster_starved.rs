@@ -11,19 +11,20 @@ use std::time::Duration;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::stability::StabilityCheck;
+use cluster_tests::time_limit::is_exact;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause};
-use cluster_tests::{assert_in_time, need, procfs, report};
+use cluster_tests::{need, procfs, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
 const STARVED: usize = 0;
 
-fn start_three_peers() -> Cluster {
+fn start_three_peers(preset: &'static str) -> Cluster {
     let cluster = Cluster::start(Shape {
         peers: 3,
         nodes: 2,
-        preset: "lan",
+        preset,
         health: None,
     });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
@@ -80,7 +81,7 @@ fn a_peer_with_little_cpu_time_reports_no_false_failure() {
         const SLICE: Duration = Duration::from_millis(15);
         const BETWEEN_SLICES: Duration = Duration::from_millis(300);
         const STARVED_FOR: Duration = Duration::from_secs(10);
-        let mut cluster = start_three_peers();
+        let mut cluster = start_three_peers("lan");
         let log_starts = [0, 1, 2].map(|peer| log_length(&cluster, peer));
         let pid = cluster.peer(STARVED).pid();
         let cpu_time_before = procfs::cpu_time(pid);
@@ -259,17 +260,15 @@ impl Drop for BusyProcess {
 
 #[test]
 #[ignore = "soak: needs root"]
-fn soak_peers_beside_busy_processes_keep_their_leader() {
+fn soak_timed_peers_beside_busy_processes_keep_their_leader() {
     run_alone(|| {
-        let cluster = start_three_peers();
+        // A machine that is busy with more than these processes can delay a heartbeat beyond the timers of `lan`.
+        let cluster = start_three_peers(if is_exact() { "lan" } else { "wan" });
         let (leader, _) = cluster.wait_for_leader(&[0, 1, 2]);
         let busy = [(); 4].map(|()| BusyProcess::start());
         pause(Duration::from_secs(if is_soak() { 1_800 } else { 15 }));
         drop(busy);
         let (last, _) = cluster.wait_for_leader(&[0, 1, 2]);
-        assert_in_time!(
-            last == leader,
-            "heartbeats missed the election timeout: {leader:?} led, then {last:?}"
-        );
+        assert_eq!(last, leader, "heartbeats must arrive within the election timeout");
     });
 }

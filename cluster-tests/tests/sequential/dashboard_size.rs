@@ -9,16 +9,17 @@ use cluster_tests::past_traffic::{PastNode, write_last_hour};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::{assert_in_time, is_exact};
 use cluster_tests::turns::run_beside_others;
-use cluster_tests::{assert_in_time, network, report};
+use cluster_tests::{network, report};
 use evenkeel::sys;
 
-/// Longest time for a page: with `EVENKEEL_SOAK=1`, which is for optimized builds, and without.
-const PAGE_MAX: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(900));
-/// Longest time from a key press to the filtered list, in the same order.
-const FILTER_MAX: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(600));
-/// Longest time from the request for the overview until the browser has loaded it, in the same order.
-const FIRST_VIEW_MAX: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Longest time for a page.
+const PAGE_MAX: Duration = Duration::from_millis(300);
+/// Longest time from a key press to the filtered list.
+const FILTER_MAX: Duration = Duration::from_millis(200);
+/// Longest time from the request for the overview until the browser has loaded it.
+const FIRST_VIEW_MAX: Duration = Duration::from_millis(100);
 /// Greatest size of the overview with all its files.
 const FIRST_VIEW_BYTES_MAX: f64 = 200_000.0;
 /// Number of requests for each page.
@@ -59,17 +60,13 @@ const FIRST_VIEW: &str = "(() => {
     return [page.loadEventEnd, loaded.reduce((sum, file) => sum + file.transferSize, 0)];
 })()";
 
-/// Returns the limit for this build.
-fn limit((optimized, other): (Duration, Duration)) -> Duration {
-    if is_soak() { optimized } else { other }
-}
-
 #[test]
 #[ignore = "system: needs chromium"]
-fn pages_are_fast_with_thousands_of_nodes() {
+fn timed_pages_are_fast_with_thousands_of_nodes() {
     run_beside_others(|| {
         let _isolation = network::isolate();
-        let nodes: u16 = if is_soak() { 5_000 } else { 1_000 };
+        let has_full_size = is_soak() || is_exact();
+        let nodes: u16 = if has_full_size { 5_000 } else { 1_000 };
         let mut pool = Pool::new("web").unchecked();
         for _ in 0..nodes {
             pool = pool.node("127.0.0.1:1", &["region = \"eu-west\""]);
@@ -82,7 +79,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
             per_second: 1.0,
         };
         // Without an optimized build, reading the history of all nodes takes longer than the rest of the test.
-        let with_history = if is_soak() { nodes } else { nodes / 20 };
+        let with_history = if has_full_size { nodes } else { nodes / 20 };
         let past: Vec<PastNode> = (1..=with_history).map(past_node).collect();
         write_last_hour(&folder.path().join("state"), "p1", &past);
         let settings = Settings::default()
@@ -105,22 +102,22 @@ fn pages_are_fast_with_thousands_of_nodes() {
                 &format!("{page} with {nodes} nodes"),
                 format!("{fastest:.1?} to {slowest:.1?}"),
             );
-            // Without an optimized build, other tests run at the same time.
-            let counted = if is_soak() { slowest } else { fastest };
-            assert_in_time!(counted <= limit(PAGE_MAX), "{page} takes {counted:?}");
+            // Unless limits are exact, other tests run at the same time.
+            let counted = if is_exact() { slowest } else { fastest };
+            assert_in_time(page, counted, PAGE_MAX);
         }
         let browser = Chromium::start();
         let tab = browser.open(&format!("http://{}/ui/nodes", peer.api()));
         tab.wait_for_text(&format!("{nodes} nodes"));
         let took = Duration::from_secs_f64(tab.evaluate(FILTER).as_f64().expect("a time") / 1_000.0);
         report::figure("from a key press to the filtered list", format!("{took:.1?}"));
-        assert_in_time!(took <= limit(FILTER_MAX), "filtering takes {took:?}");
+        assert_in_time("filtering", took, FILTER_MAX);
     });
 }
 
 #[test]
 #[ignore = "system: needs chromium"]
-fn the_first_view_is_small_and_fast() {
+fn timed_the_first_view_is_small_and_fast() {
     run_beside_others(|| {
         let _isolation = network::isolate();
         let browser = Chromium::start();
@@ -142,6 +139,6 @@ fn the_first_view_is_small_and_fast() {
         });
         let (fastest, bytes) = views.min_by_key(|(took, _)| *took).expect("at least one view");
         report::figure("first view of the overview", format!("{fastest:.1?}, {bytes} bytes"));
-        assert_in_time!(fastest <= limit(FIRST_VIEW_MAX), "the first view takes {fastest:?}");
+        assert_in_time("the first view", fastest, FIRST_VIEW_MAX);
     });
 }

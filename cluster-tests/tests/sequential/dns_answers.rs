@@ -10,9 +10,10 @@ use cluster_tests::delayed_path::DelayedPath;
 use cluster_tests::example::Example;
 use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
-use cluster_tests::{assert_in_time, need, ports, report};
+use cluster_tests::{need, ports, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -161,26 +162,35 @@ fn end_of_second(at: Instant) -> Instant {
     this_second + Duration::from_secs((at - this_second).as_secs() + 1)
 }
 
-/// Asks the resolver for a client in the lost region until `until`. Returns the time of the last answer with the lost
-/// address, and the number of later answers.
-fn watch_resolver(resolver: SocketAddr, until: Instant) -> (Instant, usize) {
-    let (mut last, mut later) = (sys::now(), 0);
-    while sys::now() < until {
+/// Asks until `until`, and then until no answer has named the lost region for [`LOST_WITHIN`]. Returns the time from
+/// the loss to the last answer that named it.
+fn watch_answers(lost_at: Instant, until: Instant, names_lost_region: impl Fn() -> bool) -> Duration {
+    let deadline = lost_at + timeout_for(until - lost_at);
+    let mut last = lost_at;
+    loop {
         let asked_at = sys::now();
-        let addresses = resolve("dig", resolver, PEERS[EU].3);
-        if addresses == [PEERS[EU].2] {
-            (last, later) = (asked_at, 0);
-        } else {
-            assert_eq!(addresses, [PEERS[US].2], "the region prefers us-east");
-            later += 1;
+        if names_lost_region() {
+            assert!(asked_at < deadline, "the lost region stays in the answers");
+            last = asked_at;
+        } else if asked_at >= until.max(last + LOST_WITHIN) {
+            return last - lost_at;
         }
     }
-    (last, later)
+}
+
+/// Returns whether the resolver gives a client in the lost region the address of that region.
+fn resolver_names_lost_region(resolver: SocketAddr) -> bool {
+    let addresses = resolve("dig", resolver, PEERS[EU].3);
+    if addresses == [PEERS[EU].2] {
+        return true;
+    }
+    assert_eq!(addresses, [PEERS[US].2], "the region prefers us-east");
+    false
 }
 
 #[test]
 #[ignore = "system: needs dig"]
-fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
+fn timed_clients_get_the_peer_of_the_nearest_region_that_is_left() {
     run_beside_others(|| {
         let (example, cluster) = (example(), PEERS.map(|_| ports::free()));
         let mut peers = start_regions(&example, cluster, cluster);
@@ -206,33 +216,30 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
         let lost_at = sys::now();
         peers[EU].process().signal(Signal::STOP);
         let (address, forgotten_at) = (resolver.address, end_of_second(lost_at + LOST_WITHIN + TTL));
-        let watch = std::thread::spawn(move || watch_resolver(address, forgotten_at + Duration::from_secs(2)));
+        let watch = std::thread::spawn(move || {
+            let until = forgotten_at + Duration::from_secs(2);
+            watch_answers(lost_at, until, || resolver_names_lost_region(address))
+        });
         pause_until(lost_at + LOST_WITHIN);
         let left = [PEERS[US].2, PEERS[US].2, PEERS[ASIA].2];
-        while sys::now() < forgotten_at {
+        let last_of_peers = watch_answers(lost_at, forgotten_at, || {
+            let mut is_named = false;
             for server in [servers[US], servers[ASIA]] {
                 for program in ["dig", "kdig"] {
                     let found = PEERS.map(|peer| resolve(program, server, peer.3).join(" "));
                     assert!(found == left || found == nearest, "{found:?}");
-                    assert_in_time!(
-                        found == left,
-                        "the lost region is in an answer after {:?}",
-                        lost_at.elapsed()
-                    );
+                    is_named |= found == nearest;
                 }
             }
             pause(Duration::from_millis(200));
-        }
-        let (last, later) = watch.join().expect("the resolver has the right answers");
+            is_named
+        });
+        let last = watch.join().expect("the resolver has the right answers");
         report::line(&format!(
-            "last answer of the resolver with the lost region: after {:?}",
-            last - lost_at
+            "last answer of the resolver with the lost region: after {last:?}"
         ));
-        assert_in_time!(
-            last < forgotten_at && later > 0,
-            "after {:?}, with {later} later answers",
-            last - lost_at
-        );
+        assert_in_time("the lost region at a peer", last_of_peers, LOST_WITHIN);
+        assert_in_time("the lost region at the resolver", last, forgotten_at - lost_at);
         assert!(answers("dig", resolver.address, left));
         let path = format!("/api/v1/explain/dns?name={NAME}&from=203.0.113.7");
         let explanation = peers[US].json(&path);
@@ -251,7 +258,7 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
 
 #[test]
 #[ignore = "system: needs dig"]
-fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
+fn timed_answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
     run_beside_others(|| {
         let (example, cluster) = (example(), PEERS.map(|_| ports::free()));
         let paths = cluster.map(|address| DelayedPath::new(address, FAR_DELAY));
@@ -268,20 +275,16 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
         }
         let lost_at = sys::now();
         peers[EU].process().signal(Signal::STOP);
-        let mut last = lost_at;
-        while sys::now() < lost_at + 2 * LOST_WITHIN {
-            for server in [servers[US], servers[ASIA]] {
-                let asked_at = sys::now();
-                if resolve("dig", server, PEERS[EU].3) == [PEERS[EU].2] {
-                    last = asked_at;
-                }
-            }
-        }
+        let last = watch_answers(lost_at, lost_at + 2 * LOST_WITHIN, || {
+            [US, ASIA]
+                .iter()
+                .any(|&peer| resolve("dig", servers[peer], PEERS[EU].3) == [PEERS[EU].2])
+        });
         report::figure(
             "last answer with a lost region that is 250 ms away",
-            format!("after {:?}", last - lost_at),
+            format!("after {last:?}"),
         );
-        assert_in_time!(last - lost_at <= FAR_LOST_WITHIN, "after {:?}", last - lost_at);
+        assert_in_time("the lost region at a peer", last, FAR_LOST_WITHIN);
     });
 }
 

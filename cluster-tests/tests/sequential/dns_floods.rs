@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use cluster_tests::environment::is_soak;
 use cluster_tests::peer::Peer;
-use cluster_tests::turns::run_alone;
-use cluster_tests::{assert_in_time, procfs, report};
+use cluster_tests::time_limit::assert_at_most;
+use cluster_tests::turns::{run_alone, run_beside_others};
+use cluster_tests::{procfs, report};
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
@@ -27,8 +28,8 @@ const UDP_QUERIES: usize = 4_000;
 const TCP_QUERIES: usize = 1_000;
 /// Number of queries that are sent before their responses are read.
 const BATCH: usize = 64;
-/// Greatest cost relative to an ordinary query. Two measurements of the same query differ by less.
-const COST_MAX: f64 = 1.1;
+/// Greatest extra cost, as a share of an ordinary query. Two measurements of the same query differ by less.
+const EXTRA_COST_MAX: f64 = 0.1;
 /// Greatest growth of the memory of a peer, in bytes.
 const GROWTH_MAX: u64 = 4 * 1024 * 1024;
 
@@ -220,21 +221,16 @@ fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
         .map(|(what, cost)| format!("{what} {:?}", cost.of_one()))
         .collect();
     report::line(&format!("CPU time of a query: {}", figures.join(", ")));
-    let most = costs[0].1.of_one().mul_f64(COST_MAX);
-    let dear: Vec<&str> = costs
-        .iter()
-        .filter(|(_, cost)| cost.of_one() > most)
-        .map(|(what, _)| *what)
-        .collect();
-    assert_in_time!(
-        dear.is_empty(),
-        "{dear:?} cost more than an ordinary query: {figures:?}"
-    );
+    let ordinary = costs[0].1.of_one();
+    for (what, cost) in costs {
+        let extra = cost.of_one().div_duration_f64(ordinary) - 1.0;
+        assert_at_most(&format!("extra cost of {what}"), extra, EXTRA_COST_MAX);
+    }
 }
 
 #[test]
 #[ignore = "soak: creates load"]
-fn soak_floods_cost_no_more_than_ordinary_queries() {
+fn soak_timed_floods_cost_no_more_than_ordinary_queries() {
     run_alone(|| {
         type Source = fn() -> Vec<u8>;
         let kinds: [(&str, Source); 14] = [
@@ -272,8 +268,8 @@ fn soak_floods_cost_no_more_than_ordinary_queries() {
 
 #[test]
 #[ignore = "system: creates load"]
-fn a_zone_transfer_over_tcp_costs_no_more_than_an_ordinary_query() {
-    run_alone(|| {
+fn timed_a_zone_transfer_over_tcp_costs_no_more_than_an_ordinary_query() {
+    run_beside_others(|| {
         let peer = start_peer("1000/s");
         let mut costs = [("ordinary", Cost::default()), ("AXFR", Cost::default())];
         on_one_core(&peer, || {

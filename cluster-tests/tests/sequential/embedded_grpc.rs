@@ -5,9 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use cluster_tests::node::{FaultyServer, ResponseGate};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause_async, wait_until_async};
-use cluster_tests::{assert_in_time, ports, report};
+use cluster_tests::{ports, report};
 use evenkeel::{Peer, PoolService, sys};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
@@ -171,7 +172,17 @@ impl FaultyCall {
         if self.fault == GrpcFault::AbsentWithBackup {
             nodes = format!("{nodes}, {{ id = '{name}-backup', address = '{backup}', backup = true }}");
         }
-        format!("[[pool]]\nname = '{name}'\nhttp2 = true\nhealth = {{ type = 'none' }}\nnode = [{nodes}]\n")
+        // With this `queue_timeout`, a call that wrongly waits for a node gets no status at all.
+        format!(
+            r"
+            [[pool]]
+            name = '{name}'
+            http2 = true
+            queue_timeout = '1m'
+            health = {{ type = 'none' }}
+            node = [{nodes}]
+            "
+        )
     }
 
     async fn run(mut self, transport: HealthTransport) -> Result<(), Status> {
@@ -247,7 +258,7 @@ fn are_codes_right(fault: GrpcFault, channel: Option<Code>, pool: Option<Code>) 
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_tonic_client_gets_the_same_status_at_the_same_time_as_over_a_channel() {
+fn timed_a_tonic_client_gets_the_same_status_at_the_same_time_as_over_a_channel() {
     run_alone(|| {
         let runtime = &Runtime::new().unwrap();
         let open_gate = ResponseGate::default();
@@ -285,7 +296,11 @@ fn a_tonic_client_gets_the_same_status_at_the_same_time_as_over_a_channel() {
 
                 let ends = format!("Channel {channel}, grpc() {pool}");
                 report::figure(&title, &ends);
-                assert_in_time!(channel.took.abs_diff(pool.took) < TOLERANCE, "{title}: {ends}");
+                assert_in_time(
+                    &format!("difference of {title} ({ends})"),
+                    channel.took.abs_diff(pool.took),
+                    TOLERANCE,
+                );
                 if !are_codes_right(fault, channel.code, pool.code) {
                     mismatches.push(format!("{title}: {ends}"));
                 }
@@ -297,12 +312,24 @@ fn a_tonic_client_gets_the_same_status_at_the_same_time_as_over_a_channel() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_call_without_a_node_waits_for_the_queue_timeout_or_its_deadline() {
+fn timed_a_call_without_a_node_waits_for_the_queue_timeout_or_its_deadline() {
     run_beside_others(|| {
         Runtime::new().unwrap().block_on(async {
             let absent = ports::free();
             let peer = Peer::builder("client").settings(format!(
-                "[[pool]]\nname = 'empty'\nqueue_timeout = '2s'\n[[pool]]\nname = 'absent'\nnodes = ['{absent}']"
+                r"
+                [[pool]]
+                name = 'empty'
+                queue_timeout = '2s'
+
+                [[pool]]
+                name = 'patient'
+                queue_timeout = '1m'
+
+                [[pool]]
+                name = 'absent'
+                nodes = ['{absent}']
+                "
             ));
             let peer = Box::pin(peer.start()).await.unwrap();
 
@@ -314,7 +341,7 @@ fn a_call_without_a_node_waits_for_the_queue_timeout_or_its_deadline() {
                 let title = format!("{pool} pool, {kind:?}, deadline {deadline:?}");
                 report::figure(&title, &end);
                 assert!(end.code == Some(code) && end.took >= due, "{title}: {end}");
-                assert_in_time!(end.took < due + TOLERANCE, "{title}: {end}");
+                assert_in_time(&format!("delay of {title}"), end.took - due, TOLERANCE);
             };
             let call_absent_server_twice = async {
                 let transport = HealthTransport::pool(&peer, "absent");
@@ -324,7 +351,11 @@ fn a_call_without_a_node_waits_for_the_queue_timeout_or_its_deadline() {
                     let end = measure(Box::pin(transport.call(CallKind::Unary, None, &opened))).await;
                     report::figure(title, &end);
                     assert_eq!(end.code, Some(Code::Unavailable), "{title}: {end}");
-                    assert_in_time!(end.took < QUEUE_TIMEOUT + TOLERANCE, "{title}: {end}");
+                    assert_in_time(
+                        &format!("delay of the {title}"),
+                        end.took.saturating_sub(QUEUE_TIMEOUT),
+                        TOLERANCE,
+                    );
                 }
             };
             tokio::join!(
@@ -338,6 +369,7 @@ fn a_call_without_a_node_waits_for_the_queue_timeout_or_its_deadline() {
                     QUEUE_TIMEOUT
                 ),
                 check("missing", CallKind::Unary, Some(DEADLINE), Code::Unavailable, DEADLINE),
+                check("patient", CallKind::Unary, Some(DEADLINE), Code::Unavailable, DEADLINE),
                 check(
                     "empty",
                     CallKind::Unary,

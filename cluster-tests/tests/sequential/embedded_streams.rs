@@ -10,9 +10,10 @@ use cluster_tests::environment::is_soak;
 use cluster_tests::grpc::Grpc;
 use cluster_tests::node::{FaultyServer, ResponseGate};
 use cluster_tests::regions::Regions;
+use cluster_tests::report;
+use cluster_tests::time_limit::{assert_in_time, is_exact, timeout_for};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until_async};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::{Peer, Registration, sys};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -23,6 +24,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 const FROZEN_STREAM_MAX: Duration = Duration::from_secs(30);
+const FROZEN_NODE_LEFT_WITHIN: Duration = Duration::from_secs(5);
 
 /// A stream whose first message has arrived.
 struct QuietStream {
@@ -61,7 +63,7 @@ impl QuietStream {
 
     async fn assert_fails_in_time(&mut self, frozen_at: Instant) {
         let pool = self.pool;
-        let next = timeout(FROZEN_STREAM_MAX + WAIT_TIMEOUT, self.messages.message()).await;
+        let next = timeout(timeout_for(FROZEN_STREAM_MAX), self.messages.message()).await;
         let took = frozen_at.elapsed();
         let Ok(Err(status)) = &next else {
             panic!("{pool}: {next:?} after {took:?}")
@@ -73,7 +75,7 @@ impl QuietStream {
         );
         // A `Channel` with keep-alive pings reports this code too.
         assert_eq!(status.code(), Code::Unavailable, "{pool}: {status:?}");
-        assert_in_time!(took < FROZEN_STREAM_MAX, "{pool}: {took:?}");
+        assert_in_time(pool, took, FROZEN_STREAM_MAX);
     }
 }
 
@@ -135,12 +137,12 @@ async fn assert_freeze_gives(code: Code, peer: &Peer, pool: &str, app: fn(&Respo
         }
     };
     let began = sys::now();
-    let (end, ()) = tokio::join!(timeout(FROZEN_STREAM_MAX + WAIT_TIMEOUT, call), freeze_before_head);
+    let (end, ()) = tokio::join!(timeout(timeout_for(FROZEN_STREAM_MAX), call), freeze_before_head);
     assert!(
         matches!(&end, Ok(Err(status)) if status.code() == code),
         "{pool}: {end:?}"
     );
-    assert_in_time!(began.elapsed() < FROZEN_STREAM_MAX, "{pool}: {:?}", began.elapsed());
+    assert_in_time(pool, began.elapsed(), FROZEN_STREAM_MAX);
 }
 
 fn send_half_of_a_message(gate: &ResponseGate) -> Router {
@@ -197,9 +199,17 @@ async fn assert_short_calls_leave_a_frozen_node_but_not_a_slow_one() {
     }
 
     let mut stream = QuietStream::open(&peer, "hasty").await;
-    for _ in 0..15 {
-        let has_left = reaches_backup().await;
-        assert_in_time!(!has_left, "a call has left a slow node");
+    // On a busy machine, a slow node can seem frozen for a moment.
+    let slow_since = sys::now();
+    let mut stayed = 0;
+    while stayed < 15 {
+        if reaches_backup().await {
+            let may_leave = !is_exact() && slow_since.elapsed() < WAIT_TIMEOUT;
+            assert!(may_leave, "a call has left a slow node");
+            stayed = 0;
+        } else {
+            stayed += 1;
+        }
     }
     stream.assert_lasts(Duration::from_millis(100)).await;
 
@@ -211,15 +221,18 @@ async fn assert_short_calls_leave_a_frozen_node_but_not_a_slow_one() {
     let mut in_a_row = 0;
     while in_a_row < 20 {
         in_a_row = if reaches_backup().await { in_a_row + 1 } else { 0 };
-        assert!(frozen_at.elapsed() < WAIT_TIMEOUT, "the calls stay at a frozen node");
+        assert!(
+            frozen_at.elapsed() < timeout_for(FROZEN_NODE_LEFT_WITHIN),
+            "the calls stay at a frozen node"
+        );
     }
     let took = frozen_at.elapsed();
-    assert_in_time!(took < Duration::from_secs(5), "leaving a frozen node took {took:?}");
+    assert_in_time("leaving a frozen node", took, FROZEN_NODE_LEFT_WITHIN);
 }
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_stream_from_a_frozen_server_ends_within_30_seconds_and_a_quiet_one_lasts() {
+fn timed_a_stream_from_a_frozen_server_ends_within_30_seconds_and_a_quiet_one_lasts() {
     run_beside_others(|| {
         // Unlike hyper, this server closes the connection of a client that sends too many pings.
         let strict = Grpc::start(None);

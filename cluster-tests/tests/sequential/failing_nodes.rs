@@ -5,10 +5,11 @@ use std::time::Duration;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::Peer;
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::assert_at_most;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause_until, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 /// The path for which the tests make nodes fail.
@@ -171,7 +172,7 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_node_that_hangs_but_passes_its_health_check_gets_no_new_requests() {
+fn timed_a_node_that_hangs_but_passes_its_health_check_gets_no_new_requests() {
     run_alone(|| {
         for requests_per_second in [20, 500] {
             expect_hanging_node_is_avoided(requests_per_second);
@@ -221,13 +222,10 @@ fn expect_hanging_node_is_avoided(requests_per_second: u32) {
         outcomes.len(),
     ));
     assert_eq!(failures(&outcomes, 10), [""; 0]);
-    assert_in_time!(
-        slow * 100 <= outcomes.len() * 3,
-        "{slow} of {} took over a second",
-        outcomes.len()
-    );
+    let slow_percent = 100.0 * slow as f64 / outcomes.len() as f64;
+    assert_at_most("percent of requests over a second", slow_percent, 3.0);
     assert!(late >= 1, "the node gets a copy of a request every two seconds");
-    assert_in_time!(late <= 4, "the node got {late} requests after two seconds");
+    assert_at_most("requests to the node after two seconds", late as f64, 4.0);
 }
 
 #[test]

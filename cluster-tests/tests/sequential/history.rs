@@ -16,9 +16,10 @@ use cluster_tests::past_traffic::write_month_of_new_names;
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::get_once;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{assert_in_time, procfs, report};
+use cluster_tests::{procfs, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -78,7 +79,7 @@ interval = "1s"
 
 #[test]
 #[ignore = "system: measures time"]
-fn samples_older_than_two_seconds_survive_kill_9() {
+fn timed_samples_older_than_two_seconds_survive_kill_9() {
     run_beside_others(|| {
         const NODES: u16 = 500;
         let kills = if is_soak() { 20 } else { 5 };
@@ -92,11 +93,7 @@ fn samples_older_than_two_seconds_survive_kill_9() {
             let ready = sys::now();
             let ready_ms = sys::wall_now_ms();
             slowest_start = slowest_start.max(peer.ready_after());
-            assert_in_time!(
-                peer.ready_after() < Duration::from_secs(3),
-                "the peer took {:?} to start",
-                peer.ready_after()
-            );
+            assert_in_time("the start", peer.ready_after(), Duration::from_secs(3));
             let newest_sample_ms = |peer: &Peer| {
                 let path = "/api/v1/history/samples?node=many-500&resolution=measured&since=-1m";
                 peer.json(path)["items"]
@@ -286,7 +283,7 @@ fn a_full_disk_fails_no_request_and_a_read_only_disk_no_start() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn remaining_peers_list_events_in_order_and_name_missing_peers() {
+fn timed_remaining_peers_list_events_in_order_and_name_missing_peers() {
     run_beside_others(|| {
         let health =
             "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\", rise = 1, fall = 2 }";
@@ -396,7 +393,7 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
         let took = began.elapsed();
         signal(pid, "CONT");
         assert_eq!(missing, serde_json::json!([cluster.id(killed)]));
-        assert_in_time!(took < Duration::from_secs(3), "{took:?}");
+        assert_in_time("a response while a peer hangs", took, Duration::from_secs(3));
         report::figure("time of a response while a peer hangs", format!("{took:?}"));
     });
 }

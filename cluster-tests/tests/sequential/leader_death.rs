@@ -10,9 +10,10 @@ use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{StopOnDrop, WAIT_TIMEOUT, pause, wait_for};
-use cluster_tests::{assert_in_time, network, report};
+use cluster_tests::{network, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::json;
@@ -150,12 +151,13 @@ fn measure_elections(peers: u8, rounds: usize) {
         ),
     );
     report::figure("requests during the test, none failed", requests);
-    assert_in_time!(median <= MEDIAN_MAX && worst <= WORST_MAX, "{election_times:?}");
+    assert_in_time("median election", median, MEDIAN_MAX);
+    assert_in_time("worst election", worst, WORST_MAX);
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_killed_leader_is_replaced_within_half_a_second_and_no_request_fails() {
+fn timed_a_killed_leader_is_replaced_within_half_a_second_and_no_request_fails() {
     run_beside_others(|| {
         let rounds = if is_soak() { 50 } else { 8 };
         measure_elections(3, rounds);

@@ -7,19 +7,22 @@ use cluster_tests::load::{Load, LoadStatistics, Plan, failures};
 use cluster_tests::node::{Behavior, NodeProcess, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, ResponseError};
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
-/// Limit of the time that an immediate reaction takes on a busy machine.
+/// Limit of the time that an immediate reaction takes.
 const IMMEDIATE_MAX: Duration = Duration::from_millis(500);
 /// Time that a half-closed client is still served. It may still read, and a peer cannot tell.
 const HALF_CLOSED_TIME: Duration = Duration::from_secs(5);
 
 /// Limit of the time until a peer notices a disconnect while it reads nothing from the client.
 const STALLED_DISCONNECT_MAX: Duration = Duration::from_secs(1);
+/// Limit of the time until a client gets 504, with a `response_timeout` of one second.
+const GATEWAY_TIMEOUT_WITHIN: Duration = Duration::from_secs(3);
 /// Size of a response that does not fit into the buffers between the node and the client.
 const LARGE_RESPONSE_BYTES: usize = 64 << 20;
 
@@ -85,13 +88,13 @@ fn a_half_closed_client_may_pause_while_it_reads_a_response() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_disconnected_client_frees_its_connection_to_the_node() {
+fn timed_a_disconnected_client_frees_its_connection_to_the_node() {
     run_beside_others(|| {
         let disconnects = [
-            ("a reset", RawClient::reset as Disconnect, IMMEDIATE_MAX),
-            ("an orderly end", drop, HALF_CLOSED_TIME + IMMEDIATE_MAX),
+            ("a reset", RawClient::reset as Disconnect, Duration::ZERO),
+            ("an orderly end", drop, HALF_CLOSED_TIME),
         ];
-        for (how, disconnect, limit) in disconnects {
+        for (how, disconnect, grace) in disconnects {
             let node = TestNode::start("a");
             let peer = start_with_one_connection(&node);
             let holder = send_request(&peer, "/freeze");
@@ -102,6 +105,7 @@ fn a_disconnected_client_frees_its_connection_to_the_node() {
 
             let disconnected_at = sys::now();
             disconnect(holder);
+            queued.set_timeout(grace + timeout_for(IMMEDIATE_MAX));
             assert_eq!(
                 queued.read_response("GET").map(|response| response.status),
                 Ok(200),
@@ -112,7 +116,11 @@ fn a_disconnected_client_frees_its_connection_to_the_node() {
                 &format!("time until the connection is free after {how}"),
                 format!("{freed_after:?}"),
             );
-            assert_in_time!(freed_after <= limit, "{how}: {freed_after:?}");
+            assert_in_time(
+                &format!("delay after {how}"),
+                freed_after.saturating_sub(grace),
+                IMMEDIATE_MAX,
+            );
             wait_until("the request at the node to end", || {
                 node.inspect(|seen| seen.in_flight) == 0
             });
@@ -122,12 +130,12 @@ fn a_disconnected_client_frees_its_connection_to_the_node() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_queued_request_whose_client_disconnects_never_reaches_the_node() {
+fn timed_a_queued_request_whose_client_disconnects_never_reaches_the_node() {
     run_beside_others(|| {
         // A client that closed its connection may be half-closed and still read: it stays queued for some time.
-        for (disconnect, limit) in [
-            (RawClient::reset as Disconnect, IMMEDIATE_MAX),
-            (drop, HALF_CLOSED_TIME + IMMEDIATE_MAX),
+        for (disconnect, grace) in [
+            (RawClient::reset as Disconnect, Duration::ZERO),
+            (drop, HALF_CLOSED_TIME),
         ] {
             let node = TestNode::start("a");
             let peer = start_with_one_connection(&node);
@@ -141,11 +149,8 @@ fn a_queued_request_whose_client_disconnects_never_reaches_the_node() {
             let disconnected_at = sys::now();
             disconnect(disconnecting);
             wait_for_queue(&peer, 1);
-            assert_in_time!(
-                disconnected_at.elapsed() <= limit,
-                "the disconnected client stayed queued for {:?}",
-                disconnected_at.elapsed()
-            );
+            let delay = disconnected_at.elapsed().saturating_sub(grace);
+            assert_in_time("delay in leaving the queue", delay, IMMEDIATE_MAX);
             holder.reset();
             assert_eq!(waiting.read_response("GET").map(|response| response.status), Ok(200));
             assert_eq!(waiting.get("/again").status, 200);
@@ -172,7 +177,7 @@ fn a_queued_request_of_a_half_closed_client_is_served() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_disconnect_is_noticed_after_pipelined_bytes() {
+fn timed_a_disconnect_is_noticed_after_pipelined_bytes() {
     run_beside_others(|| {
         let node = TestNode::start("a");
         let peer = start_with_one_connection(&node);
@@ -186,17 +191,13 @@ fn a_disconnect_is_noticed_after_pipelined_bytes() {
         let disconnected_at = sys::now();
         holder.reset();
         assert_eq!(queued.read_response("GET").map(|response| response.status), Ok(200));
-        assert_in_time!(
-            disconnected_at.elapsed() <= IMMEDIATE_MAX,
-            "{:?}",
-            disconnected_at.elapsed()
-        );
+        assert_in_time("the next request", disconnected_at.elapsed(), IMMEDIATE_MAX);
     });
 }
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
+fn timed_a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
     run_beside_others(|| {
         let node = NodeProcess::start("stuck");
         // A buffered upload would not occupy the node at all.
@@ -235,10 +236,10 @@ fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
         wait_until("the queued request to be sent", || {
             peer.json("/api/health/detailed")["pools"][0]["waiting"] == 0
         });
-        assert_in_time!(
-            disconnected_at.elapsed() <= STALLED_DISCONNECT_MAX + IMMEDIATE_MAX,
-            "{:?}",
-            disconnected_at.elapsed()
+        assert_in_time(
+            "the next request",
+            disconnected_at.elapsed(),
+            STALLED_DISCONNECT_MAX + IMMEDIATE_MAX,
         );
         node.thaw();
         assert_eq!(queued.read_response("GET").map(|response| response.status), Ok(200));
@@ -291,7 +292,7 @@ fn max_forwards_limits_how_far_options_requests_go() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
+fn timed_a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
     run_beside_others(|| {
         let frozen = NodeProcess::start("frozen");
         let healthy = TestNode::start("good");
@@ -322,6 +323,7 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
         frozen.freeze();
         let send_with_expect = |listener: &str, method: &str| {
             let mut client = RawClient::connect(peer.listener(listener));
+            client.set_timeout(timeout_for(GATEWAY_TIMEOUT_WITHIN));
             let head = "HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 5";
             client
                 .send(format!("{method} /digest {head}\r\n\r\n"))
@@ -343,7 +345,7 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
             );
             let took = began_at.elapsed();
             assert!(took >= Duration::from_secs(1), "{method}: {took:?}");
-            assert_in_time!(took < Duration::from_secs(3), "{took:?}");
+            assert_in_time(method, took, GATEWAY_TIMEOUT_WITHIN);
         }
         // The frozen node may still carry out a write, so only a read is retried at the other node.
         let send_ten = |method: &str| (0..10).map(|_| send_with_expect("two", method)).collect::<Vec<_>>();

@@ -10,9 +10,10 @@ use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
 use cluster_tests::raw::{End, RawClient};
+use cluster_tests::report;
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys::Rng;
 use evenkeel::{api, config, peer};
 use evenkeel_core::balance::NodeActivity;
@@ -360,7 +361,7 @@ fn a_removed_node_finishes_its_requests_and_its_idle_connections_are_closed() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
+fn timed_a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
     run_beside_others(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c"].iter().map(|name| TestNode::start(name)).collect();
         let [a, b, c] = &nodes[..] else {
@@ -417,17 +418,15 @@ fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
         expect_echo(&mut drained_tunnel, "before the deadline");
         // Cancels the drain of `b` before its timeout.
         peer.set_catalog(&[web_drains, calm(), relay_drains]);
-        assert!(matches!(drained_tunnel.end(WAIT_TIMEOUT), End::Reset | End::Closed));
+        let closed_within = Duration::from_secs(4);
+        let end = drained_tunnel.end(timeout_for(closed_within));
+        assert!(matches!(end, End::Reset | End::Closed));
         assert!(
             drained_at.elapsed() >= Duration::from_millis(1_500),
             "{:?}",
             drained_at.elapsed()
         );
-        assert_in_time!(
-            drained_at.elapsed() < Duration::from_secs(4),
-            "{:?}",
-            drained_at.elapsed()
-        );
+        assert_in_time("the end of the drain", drained_at.elapsed(), closed_within);
         assert!(matches!(tcp.end(WAIT_TIMEOUT), End::Reset | End::Closed));
         let response = get_client.read_response("GET").expect("a response");
         assert_eq!(

@@ -5,9 +5,10 @@ use std::time::Duration;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{wait_for, wait_until};
-use cluster_tests::{assert_in_time, binary, report};
+use cluster_tests::{binary, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -34,12 +35,12 @@ fn drain_without(dead: &str, peer: &Peer, when: &str) {
         )
     );
     assert!(status.code() == Some(1) && err.contains(dead), "{err}");
-    assert_in_time!(took < DRAIN_MAX, "the drain waited for a dead peer: {took:?}");
+    assert_in_time(&format!("a drain {when}"), took, DRAIN_MAX);
 }
 
 #[test]
 #[ignore = "system: measures time"]
-fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
+fn timed_missing_nodes_and_peers_are_reported_and_delay_no_command() {
     run_beside_others(|| {
         let mut nodes: Vec<NodeProcess> = ["api-1", "api-2", "api-3"].map(NodeProcess::start).into();
         let node_list = nodes.iter().enumerate();

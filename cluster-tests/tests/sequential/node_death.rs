@@ -13,20 +13,21 @@ use cluster_tests::load::{Load, LoadStatistics, Outcome, Plan, failures};
 use cluster_tests::node::{NodeProcess, TestNode};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, get_once};
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::{allowed, assert_at_most, assert_in_time};
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 
 const REQUESTS_PER_SECOND: u32 = 500;
-/// Time for which a node is frozen.
-const FROZEN_FOR: Duration = Duration::from_secs(10);
+/// Time for which a node stays frozen after the peers have begun to avoid it.
+const AVOIDED_FOR: Duration = Duration::from_secs(9);
 /// Time after the freeze from which on no peer may send new requests to the node.
 const AVOIDED_AFTER: Duration = Duration::from_secs(1);
-/// Allowed deviation from the request rate on a busy machine.
+/// Allowed deviation from the request rate.
 const RATE_TOLERANCE: f64 = 0.02;
 /// Number of successive responses from other nodes after which the killed node counts as unused: more than a second's
 /// requests.
@@ -60,30 +61,38 @@ fn sent_requests(node: &Value) -> u64 {
 /// The time in which one of three nodes is frozen.
 struct FrozenPeriod {
     began: Instant,
-    /// Number of new requests that each peer sent to the node after [`AVOIDED_AFTER`].
-    late_requests: Vec<u64>,
+    ended: Instant,
+    /// Time from the freeze until the node got no more new requests. It is at least [`AVOIDED_AFTER`].
+    avoided_after: Duration,
 }
 
 impl FrozenPeriod {
-    /// Waits until the node has been frozen for [`FROZEN_FOR`]. Call this directly after the freeze. `count_requests`
-    /// returns the number of requests that each peer has sent to the node so far.
+    /// Waits until the node has got no new request for [`AVOIDED_FOR`], or gets one too late. Call this directly after
+    /// the freeze. `count_requests` returns the number of requests that each peer has sent to the node so far.
     fn observe(count_requests: impl Fn() -> Vec<u64>) -> Self {
         let began = sys::now();
         pause_until(began + AVOIDED_AFTER);
-        let before = count_requests();
-        pause_until(began + FROZEN_FOR);
-        let late_requests = count_requests()
-            .iter()
-            .zip(&before)
-            .map(|(after, before)| after - before)
-            .collect();
-        Self { began, late_requests }
+        let mut counts = count_requests();
+        let mut avoided_after = AVOIDED_AFTER;
+        while began.elapsed() < avoided_after + AVOIDED_FOR && avoided_after <= allowed(AVOIDED_AFTER) {
+            pause(Duration::from_millis(250));
+            let latest = count_requests();
+            if latest != counts {
+                counts = latest;
+                avoided_after = began.elapsed();
+            }
+        }
+        Self {
+            began,
+            ended: sys::now(),
+            avoided_after,
+        }
     }
 
     /// Reports the results of the requests of this period. With `is_peer`, also asserts that none of them failed, that
     /// at most 1 % took over a second, and that the node got no late requests.
     fn check_requests(&self, load: &str, outcomes: Vec<Outcome>, is_peer: bool) {
-        let is_in_period = |outcome: &Outcome| outcome.ended >= self.began && outcome.due < self.began + FROZEN_FOR;
+        let is_in_period = |outcome: &Outcome| outcome.ended >= self.began && outcome.due < self.ended;
         let outcomes: Vec<Outcome> = outcomes.into_iter().filter(is_in_period).collect();
         let slow = outcomes
             .iter()
@@ -93,26 +102,26 @@ impl FrozenPeriod {
         let longest = outcomes.iter().map(Outcome::took).max().unwrap_or_default();
         report::line(&format!(
             "{load}: of {} while one of three nodes was frozen {slow} took over a second, {failed} failed, the longest \
-                took {longest:.1?}; new requests of each peer to the node after {AVOIDED_AFTER:?}: {:?}",
+                took {longest:.1?}; no new requests to the node after {:?}",
             outcomes.len(),
-            self.late_requests
+            self.avoided_after
         ));
         if is_peer {
             assert_eq!(failures(&outcomes, 10), [""; 0]);
-            assert_in_time!(
-                slow * 100 <= outcomes.len(),
-                "{slow} of {} took over a second",
-                outcomes.len()
+            let slow_percent = 100.0 * slow as f64 / outcomes.len() as f64;
+            assert_at_most("percent of requests over a second", slow_percent, 1.0);
+            assert_in_time(
+                "the last new request to the frozen node",
+                self.avoided_after,
+                AVOIDED_AFTER,
             );
-            let late = &self.late_requests;
-            assert_in_time!(late.iter().all(|count| *count == 0), "late requests: {late:?}");
         }
     }
 }
 
 #[test]
 #[ignore = "system: creates load"]
-fn no_idempotent_request_fails_when_a_node_is_killed() {
+fn timed_no_idempotent_request_fails_when_a_node_is_killed() {
     run_beside_others(|| {
         let names = ["a", "b", "c"];
         let mut nodes = names.map(NodeProcess::start);
@@ -173,10 +182,15 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
             f64::from(REQUESTS_PER_SECOND),
             f64::from(REQUESTS_PER_SECOND) * ran.as_secs_f64(),
         );
-        assert_in_time!((offered.rate() / rate - 1.0).abs() < RATE_TOLERANCE, "{offered}");
-        assert_in_time!(
-            (offered.requests as f64 / expected - 1.0).abs() < RATE_TOLERANCE,
-            "{offered}, but {expected:.0} were expected"
+        assert_at_most(
+            "deviation from the rate",
+            (offered.rate() / rate - 1.0).abs(),
+            RATE_TOLERANCE,
+        );
+        assert_at_most(
+            "deviation from the number of requests",
+            (offered.requests as f64 / expected - 1.0).abs(),
+            RATE_TOLERANCE,
         );
         let Front::Evenkeel(peer) = &front else { return };
         let counted_requests = &peer.json("/api/health/detailed")["listeners"][0]["counts"]["requests_total"];
@@ -187,16 +201,15 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
         );
         assert_eq!(reconnects, 0, "the peer closes no client connection when a node dies");
         assert!(failed.is_empty(), "{}", failed[..failed.len().min(10)].join("\n"));
-        assert_in_time!(
-            resume_times.iter().all(|&took| took <= Duration::from_secs(1)),
-            "{resume_times:?}"
-        );
+        for took in resume_times {
+            assert_in_time("traffic at a restarted node", took, Duration::from_secs(1));
+        }
     });
 }
 
 #[test]
 #[ignore = "system: measures time"]
-fn requests_avoid_a_frozen_node_until_it_responds_again() {
+fn timed_requests_avoid_a_frozen_node_until_it_responds_again() {
     run_beside_others(|| {
         // The kernel of a frozen node still accepts connections, so TCP checks succeed.
         let rates: &[u32] = if is_soak() { &[20, 200, 2_000] } else { &[20, 200] };
@@ -233,7 +246,7 @@ fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
 
 #[test]
 #[ignore = "system: needs root"]
-fn no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
+fn timed_no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
     run_beside_others(|| {
         let rates: &[u32] = if is_soak() { &[20, 2_000] } else { &[20] };
         rates
@@ -277,7 +290,7 @@ fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
+fn timed_a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
     run_beside_others(|| {
         const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
         let (node, backups) = (NodeProcess::start("node"), ["first", "second"].map(TestNode::start));
@@ -291,6 +304,7 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
         let mut client = RawClient::connect(peer.listener("web"));
         assert_eq!(client.get("/").field("node"), Some("node"));
 
+        client.set_timeout(WAIT_TIMEOUT);
         node.freeze();
         let sent_at = sys::now();
         let response = client.request("POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhello");
@@ -301,7 +315,7 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
         );
         assert_eq!(response.map(|response| response.status), Ok(504));
         assert!(took >= RESPONSE_TIMEOUT, "{took:?}");
-        assert_in_time!(took < RESPONSE_TIMEOUT + Duration::from_secs(1), "{took:?}");
+        assert_in_time("delay of the 504", took - RESPONSE_TIMEOUT, Duration::from_secs(1));
 
         let sent = ["web-1", "web-2", "web-3"].map(|id| sent_requests(&peer.json(&format!("/api/v1/nodes/{id}"))));
         assert_eq!(sent, [2, 0, 0], "the GET and the POST, each once");
@@ -367,7 +381,7 @@ fn long_uploads_and_streams_raise_no_suspicion() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
+fn timed_peers_without_traffic_avoid_a_frozen_node_within_a_second() {
     run_beside_others(|| {
         let cluster = Cluster::start(Shape {
             peers: 3,
@@ -388,7 +402,7 @@ fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
         }
         let took = frozen_at.elapsed();
         report::figure("time until all peers avoid a frozen node", format!("{took:?}"));
-        assert_in_time!(took <= Duration::from_secs(1), "{took:?}");
+        assert_in_time("avoiding a frozen node", took, Duration::from_secs(1));
         assert_eq!(cluster.node_state_at(1, 0).0, "up", "the TCP check still succeeds");
 
         cluster.thaw_node(0);
@@ -402,7 +416,7 @@ fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
 
 #[test]
 #[ignore = "system: creates load"]
-fn requests_succeed_within_a_second_after_a_total_outage() {
+fn timed_requests_succeed_within_a_second_after_a_total_outage() {
     run_beside_others(|| {
         let mut nodes = ["a", "b", "c"].map(NodeProcess::start);
         let pool = Pool::new("web").nodes(nodes.iter().map(NodeProcess::address));
@@ -430,7 +444,7 @@ fn requests_succeed_within_a_second_after_a_total_outage() {
             "time from the restart of a node to the first response",
             format!("{took:?}"),
         );
-        assert_in_time!(took <= Duration::from_secs(1), "{took:?}");
+        assert_in_time("the first response", took, Duration::from_secs(1));
         drop(load.stop());
     });
 }

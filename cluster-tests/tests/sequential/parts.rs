@@ -11,10 +11,11 @@ use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::write_settings;
 use cluster_tests::raw::RawClient;
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_alone;
+use cluster_tests::time_limit::assert_in_time;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::config::{self, SettingsSources};
 use evenkeel::sys;
 use serde_json::Value;
@@ -156,8 +157,8 @@ fn expect_health_checks_work(node: &TestNode, load: &Load) {
 
 #[test]
 #[ignore = "system: creates load"]
-fn a_killed_task_is_restarted_while_traffic_continues() {
-    run_alone(|| {
+fn timed_a_killed_task_is_restarted_while_traffic_continues() {
+    run_beside_others(|| {
         const ROUNDS: u64 = 2;
         let nodes = TestNode::start_many(3);
         let peer = Embedded::start(&settings_for(&nodes));
@@ -187,7 +188,7 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
             }
         }
         for (task, fastest) in tasks.iter().zip(fastest) {
-            assert_in_time!(fastest <= RESTARTED_WITHIN, "{task} needed {fastest:?} at least");
+            assert_in_time(&format!("the restart of {task}"), fastest, RESTARTED_WITHIN);
         }
         let outcomes = load.stop();
         let failed: Vec<&Outcome> = outcomes.iter().filter(|outcome| !outcome.is_good()).collect();

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use cluster_tests::api::{Api, Request};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::postgres::Postgres;
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::{Pid, Signal, kill_process};
@@ -174,7 +175,7 @@ fn events(peer: &Peer, kind: &str) -> Vec<Value> {
 
 #[test]
 #[ignore = "system: needs postgresql"]
-fn writes_follow_the_primary_and_reads_continue() {
+fn timed_writes_follow_the_primary_and_reads_continue() {
     run_beside_others(|| {
         let mut first = Postgres::start();
         first.query(&["CREATE TABLE seen (at timestamptz DEFAULT now())"]);
@@ -240,10 +241,8 @@ fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres
         "time from promotion to the first write at the new primary, old primary alive",
         format!("{written_after:?}"),
     );
-    assert_in_time!(
-        closed_after <= FOLLOWS_WITHIN && written_after <= FOLLOWS_WITHIN,
-        "{closed_after:?}, {written_after:?}"
-    );
+    assert_in_time("closing the old connections", closed_after, FOLLOWS_WITHIN);
+    assert_in_time("the first write", written_after, FOLLOWS_WITHIN);
 
     wait_for_end("pgbench to finish with a connection per transaction", &mut reading);
     wait_for_end("pgbench to finish with persistent connections", &mut staying);
@@ -346,11 +345,7 @@ fn replace_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres, 
         "time from the death of the primary to the queued write",
         format!("{:?}", written_at - killed_at),
     );
-    assert_in_time!(
-        written_at - promoted_at <= FOLLOWS_WITHIN,
-        "{:?}",
-        written_at - promoted_at
-    );
+    assert_in_time("the queued write", written_at - promoted_at, FOLLOWS_WITHIN);
 }
 
 /// Restarts the killed server with its old data. Both servers were promoted from the first, so neither is chosen as the

@@ -16,10 +16,11 @@ use cluster_tests::pattern::Pattern;
 use cluster_tests::postgres::Postgres;
 use cluster_tests::raw::{RawClient, get_once};
 use cluster_tests::regions::{POOL, REGIONS, Regions, SECRET, WEB};
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{StopOnDrop, WAIT_TIMEOUT, pause, wait_until};
 use cluster_tests::websocket::WebSocket;
-use cluster_tests::{assert_in_time, report, tcp_server};
+use cluster_tests::{report, tcp_server};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::json;
@@ -172,8 +173,8 @@ fn the_nearest_region_takes_over_and_nothing_is_readable_on_the_way() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn the_first_spilled_request_takes_one_round_trip() {
-    run_alone(|| {
+fn timed_the_first_spilled_request_takes_one_round_trip() {
+    run_beside_others(|| {
         let mut regions = start(0.0, &SIX[..3]);
         regions.nodes.retain(|name, _| name.starts_with("ap"));
         regions.wait_for_nodes("us-1", 2);
@@ -184,7 +185,7 @@ fn the_first_spilled_request_takes_one_round_trip() {
             assert_eq!(client.request(request).unwrap().status, 200);
             let took = began.elapsed();
             report::figure("first request over 150 ms", format!("{took:.1?}"));
-            assert_in_time!(took < Duration::from_millis(170), "{took:?}");
+            assert_in_time("the first request", took, Duration::from_millis(170));
         }
         // The peer in between finds one node dead before anybody else, and the other one gets these requests once.
         pause(Duration::from_millis(200));
@@ -318,7 +319,7 @@ fn assert_open(tunnel: &mut RawClient) {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
+fn timed_requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
     run_beside_others(|| {
         let mut regions = start(LOSS, &SIX);
         let gets = load(&regions, "us-1", "GET /ap/data", 50);
@@ -359,7 +360,7 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
         });
         let longest = assert_served(&gets.stop());
         report::figure("longest request", format!("{longest:.2?}"));
-        assert_in_time!(longest < WAIT_MAX, "{longest:?}");
+        assert_in_time("the longest request", longest, WAIT_MAX);
         let seen = regions.nodes.values().flat_map(|node| node.seen().requests);
         let posts: Vec<String> = seen
             .map(|request| request.line)
@@ -445,7 +446,7 @@ fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn restarts_at_both_ends_fail_no_request() {
+fn timed_restarts_at_both_ends_fail_no_request() {
     run_beside_others(|| {
         let ids = &SIX[..3];
         let mut regions = start(LOSS, ids);
@@ -463,13 +464,13 @@ fn restarts_at_both_ends_fail_no_request() {
             assert!(regions.peer(id).process().wait(Duration::from_secs(10)).success());
         }
         let longest = assert_served(&posts.stop());
-        assert_in_time!(longest < WAIT_MAX, "{longest:?}");
+        assert_in_time("the longest request", longest, WAIT_MAX);
     });
 }
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn two_peers_behind_nat_serve_a_site_through_the_others() {
+fn timed_two_peers_behind_nat_serve_a_site_through_the_others() {
     run_beside_others(|| {
         let mut regions = Regions::new(LOSS);
         regions.put_behind_nat("ap");
@@ -500,7 +501,7 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
         wait_until("one path", || regions.paths("us-1").len() == 1);
         pause(Duration::from_secs(1));
         let longest = assert_served(&gets.stop());
-        assert_in_time!(longest < WAIT_MAX, "{longest:?}");
+        assert_in_time("the longest request", longest, WAIT_MAX);
 
         // If it leads through this peer, the shutdown waits for it.
         drop(tunnel);
@@ -523,7 +524,7 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked() {
+fn timed_a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked() {
     run_beside_others(|| {
         let mut regions = Regions::new(0.0);
         regions.put_behind_nat("ap");
@@ -544,14 +545,17 @@ fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked(
             get_once(WEB, "/ap/data").is_some_and(|response| response.status == 200)
         });
 
-        regions.block_sent_traffic("us-1");
+        let rejected_within = Duration::from_secs(12);
         let began = sys::now();
+        regions.block_sent_traffic("us-1");
         let mut client = RawClient::connect(WEB);
-        client.set_timeout(WAIT_TIMEOUT);
+        client.set_timeout(timeout_for(rejected_within));
         let response = client.request("GET /ap/data HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
         assert_eq!(response.status, 503);
         // There is no other way, so the request waits until the path has been silent for 10 s.
-        assert_in_time!((8..12).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        let took = began.elapsed();
+        assert!(took >= Duration::from_secs(8), "{took:?}");
+        assert_in_time("the 503", took, rejected_within);
         let problems = || regions.json("us-1", "/api/v1/problems").to_string();
         wait_until("the problem", || problems().contains("Open UDP port 7941 at this peer"));
     });

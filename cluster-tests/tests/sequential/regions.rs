@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan};
+use cluster_tests::report;
+use cluster_tests::time_limit::{assert_in_time, is_exact, timeout_for};
 use cluster_tests::turns::{run_alone, run_beside_others};
-use cluster_tests::wait::{pause, wait_until};
-use cluster_tests::{assert_in_time, report};
+use cluster_tests::wait::{pause, wait_for, wait_until};
 use evenkeel::sys;
 
 const HEALTH: &str =
@@ -85,6 +86,18 @@ fn requests_by_node(outcomes: &[Outcome]) -> BTreeMap<&str, usize> {
     counts
 }
 
+fn is_served(outcome: &Outcome) -> bool {
+    outcome.is_good() && outcome.took() <= PROMPT_MAX
+}
+
+/// Returns whether the requests of about the last two seconds were all served, and were all due after `since`.
+fn is_served_lately(load: &Load, since: Instant) -> bool {
+    load.inspect(|outcomes| {
+        let mut latest = outcomes.iter().rev().take(60);
+        latest.all(|outcome| outcome.due > since && is_served(outcome))
+    })
+}
+
 /// Runs two peers and two nodes in `eu`, and one peer and two nodes in `us`. Then removes one region, and returns the
 /// time until the peers of the other one serve all new requests of both.
 fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
@@ -140,6 +153,16 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
     let all_lost_at = sys::now();
     let mut outcomes = Vec::new();
     pause(Duration::from_secs(6));
+    wait_for(
+        "prompt responses in the remaining region",
+        timeout_for(SERVED_WITHIN_WORST),
+        || {
+            let mut remaining = loads.iter().filter(|(peer, _)| remaining_peers.contains(peer));
+            remaining
+                .all(|(_, load)| is_served_lately(load, all_lost_at))
+                .then_some(())
+        },
+    );
     for (peer, load) in loads {
         let peer_outcomes = load.stop();
         if remaining_peers.contains(&peer) {
@@ -147,7 +170,7 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
         }
     }
     let new = outcomes.iter().filter(|outcome| outcome.due > lost_at);
-    let not_served = new.filter(|outcome| !outcome.is_good() || outcome.took() > PROMPT_MAX);
+    let not_served = new.filter(|outcome| !is_served(outcome));
     let last = not_served
         .map(|outcome| outcome.due.saturating_duration_since(lost_at))
         .max()
@@ -158,7 +181,7 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
         .filter(|outcome| outcome.due > served_from)
         .cloned()
         .collect();
-    assert_in_time!(after.len() > 100, "{} requests", after.len());
+    assert!(after.len() > 100, "{} requests", after.len());
     let lost_names: Vec<String> = lost_nodes.iter().map(|node| format!("web-{}", node + 1)).collect();
     assert!(
         requests_by_node(&after)
@@ -183,16 +206,14 @@ fn measure_takeovers(region: &str, leadership: &str) {
         report::line(&format!(
             "{region} {loss:?}, {leadership}: median {median:.2?}, worst {worst:.2?} of {count}"
         ));
-        assert_in_time!(
-            median <= SERVED_WITHIN_MEDIAN && worst <= SERVED_WITHIN_WORST,
-            "{loss:?}: {times:?}"
-        );
+        assert_in_time(&format!("median takeover after {loss:?}"), median, SERVED_WITHIN_MEDIAN);
+        assert_in_time(&format!("worst takeover after {loss:?}"), worst, SERVED_WITHIN_WORST);
     }
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn the_other_region_takes_over_within_two_seconds_with_a_leader() {
+fn timed_the_other_region_takes_over_within_two_seconds_with_a_leader() {
     run_beside_others(|| {
         measure_takeovers("us", "with a leader");
     });
@@ -200,7 +221,7 @@ fn the_other_region_takes_over_within_two_seconds_with_a_leader() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn the_other_region_takes_over_within_two_seconds_without_a_leader() {
+fn timed_the_other_region_takes_over_within_two_seconds_without_a_leader() {
     run_beside_others(|| {
         measure_takeovers("eu", "without a leader");
     });
@@ -224,7 +245,7 @@ fn per_second(outcomes: &[Outcome], node: &str, from: Instant, to: Instant) -> V
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() {
+fn timed_a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() {
     run_alone(|| {
         // The rates are low because peers, nodes and load share the cores of one machine.
         let factor: u32 = if is_soak() { 5 } else { 1 };
@@ -286,13 +307,10 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
         let max = 108.0 * factor + 3.0 / (to - from).as_secs_f64();
         // After a pause, each peer may also send its burst of 16 requests to a region.
         let max_with_bursts = max + 3.0 * 16.0 * factor / (to - from).as_secs_f64();
+        let limit = if is_exact() { max } else { max_with_bursts };
         assert!(
-            us.max(ap) <= max_with_bursts,
-            "no region is above 90 percent of its capacity"
-        );
-        assert_in_time!(
-            us.max(ap) <= max,
-            "requests that were delayed raised the rates to {us:.1} and {ap:.1}"
+            us.max(ap) <= limit,
+            "a region is above 90 percent of its capacity: {us:.1} and {ap:.1}"
         );
         assert!(
             us >= 96.0 * factor && ap >= 96.0 * factor,

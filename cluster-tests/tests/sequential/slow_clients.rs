@@ -14,6 +14,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use cluster_tests::{need, ports, procfs};
@@ -64,7 +65,7 @@ fn buffer_bytes(pid: u32) -> u64 {
 
 #[test]
 #[ignore = "system: needs gunicorn"]
-fn a_slow_download_leaves_the_only_worker_of_gunicorn_to_the_next_client() {
+fn timed_a_slow_download_leaves_the_only_worker_of_gunicorn_to_the_next_client() {
     run_beside_others(|| {
         let (folder, address) = (tempfile::tempdir().expect("a folder"), ports::free());
         fs::write(folder.path().join("app.py"), APP).expect("can write the app");
@@ -88,7 +89,7 @@ fn a_slow_download_leaves_the_only_worker_of_gunicorn_to_the_next_client() {
         assert_eq!(next_client(), 200);
         let waited = began.elapsed();
         println!("the next client waited {waited:?}");
-        assert!(waited < Duration::from_secs(1), "{waited:?}");
+        assert_in_time("the next client", waited, Duration::from_secs(1));
 
         assert_eq!(head.field("content-length"), Some("20000000"));
         let body = slow.bytes(20_000_000).expect("the whole body");

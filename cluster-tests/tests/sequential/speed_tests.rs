@@ -12,9 +12,10 @@ use cluster_tests::forward_proxies::{ForwardProxy, socks_at};
 use cluster_tests::node::{Behavior, NodeResponse, TestNode, Then};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::{assert_at_least, assert_at_most};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{assert_in_time, need, report};
+use cluster_tests::{need, report};
 use evenkeel::sys;
 use serde_json::{Value, json};
 
@@ -50,7 +51,7 @@ fn peer(pool: Pool, sections: &str) -> Peer {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
+fn timed_a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
     run_beside_others(|| {
         const MBIT: u32 = 50;
         let shape = Shape {
@@ -77,9 +78,9 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
             let mbps = number(&result, key);
             report::figure(&format!("{key} of a node at {MBIT} Mbit/s"), mbps);
             assert!(mbps <= 1.1 * f64::from(MBIT), "{key}: {result}");
-            assert_in_time!(mbps >= 0.9 * f64::from(MBIT), "{key}: {result}");
+            assert_at_least(key, mbps, 0.9 * f64::from(MBIT));
         }
-        assert_in_time!(number(&result, "latency_ms") <= 2.0, "{result}");
+        assert_at_most("latency in ms", number(&result, "latency_ms"), 2.0);
         assert_eq!(result["bytes"], 20_000_000, "{result}");
         // Every peer shows the result with the node.
         assert_eq!(
@@ -108,7 +109,7 @@ fn measure_tunnel(proxy: SocketAddr) -> Duration {
 
 #[test]
 #[ignore = "system: measures time"]
-fn the_latency_through_a_proxy_includes_the_whole_path() {
+fn timed_the_latency_through_a_proxy_includes_the_whole_path() {
     run_beside_others(|| {
         const DELAY_MS: u64 = 25;
         let proxy = TestNode::start("slow-proxy");
@@ -136,7 +137,7 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
         // The timer of the proxy rounds its delay up twice, each time by up to a millisecond.
         let reference_ms = measure_tunnel(proxy.address()).as_secs_f64() * 1_000.0;
         report::figure("the same for a plain client", format!("{reference_ms:.3} ms"));
-        assert_in_time!(latency_ms <= reference_ms + 2.0, "{reference_ms} ms: {result}");
+        assert_at_most("ms more than a plain client", latency_ms - reference_ms, 2.0);
         assert_eq!(result["reaches_endpoints"], true);
         // It becomes the latency of the node, which is otherwise the time to connect to the proxy.
         let node = || peer.json("/api/v1/nodes/exits-1");
@@ -150,7 +151,7 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
+fn timed_a_speed_test_stops_at_its_size_and_at_its_timeout() {
     run_beside_others(|| {
         let node = TestNode::start("endless");
         let pool = |name: &str, more: &str| {
@@ -180,7 +181,7 @@ fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
             format!("{took_ms} ms"),
         );
         assert!(took_ms >= 900, "{slow}");
-        assert_in_time!(took_ms < 1_300, "{slow}");
+        assert_at_most("ms after the timeout", took_ms as f64 - 1_000.0, 300.0);
         assert!(
             slow["failure"]
                 .as_str()
@@ -303,7 +304,7 @@ fn speed_tests_work_through_real_proxies_and_report_a_wrong_password() {
 
 #[test]
 #[ignore = "system: needs docker"]
-fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
+fn timed_a_speed_test_in_a_container_uses_the_network_of_the_container() {
     run_beside_others(|| {
         const SIZE: u64 = 1_000_000;
         let engine = Engine::here();
@@ -352,7 +353,7 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
             (&Value::Null, &json!(true)),
             "{result}"
         );
-        assert_in_time!(number(&result, "latency_ms") < 50.0, "{result}");
+        assert_at_most("latency in ms", number(&result, "latency_ms"), 50.0);
         let bytes = result["bytes"].as_u64().expect("bytes");
         assert!(
             (2 * SIZE..2 * SIZE + 200_000).contains(&bytes),
@@ -698,7 +699,7 @@ address = \"10.77.0.5:9100\"
 
 #[test]
 #[ignore = "system: needs root"]
-fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
+fn timed_every_peer_shows_the_speed_between_regions_as_a_matrix() {
     run_beside_others(|| {
         let peer_regions = vec!["eu", "eu", "us"];
         let cluster = start_three_peers(ClusterOptions {
@@ -730,9 +731,9 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
                     format!("{round_trip_ms} ms, {mbps} Mbit/s"),
                 );
                 // Packet headers take 5 percent of the rate, and the peers share two cores with everything else.
-                assert_in_time!(mbps >= 16.0, "{matrix}");
+                assert_at_least("Mbit/s", mbps, 16.0);
                 // If the receipt that begins the measurement is handled late, the rate seems higher.
-                assert_in_time!(mbps < 21.0, "{matrix}");
+                assert_at_most("Mbit/s above the rate of the line", mbps - 20.0, 1.0);
             }
         }
         assert_eq!(

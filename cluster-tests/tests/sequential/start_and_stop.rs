@@ -8,17 +8,18 @@ use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
+use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::time_limit::{assert_at_most, assert_in_time};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::Signal;
 
 #[test]
 #[ignore = "system: measures time"]
-fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
+fn timed_a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
     run_beside_others(|| {
         let node = TestNode::start("a");
         // The kernel accepts connections to it, and nothing responds.
@@ -41,11 +42,8 @@ fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
         let settings = Settings::default().serve("http", pool);
         let usual = Peer::start(&Settings::one("web", "http", [node.address()])).ready_after();
         let peer = Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[]);
-        assert_in_time!(
-            peer.ready_after() < usual + Duration::from_secs(2),
-            "{:?} instead of {usual:?}",
-            peer.ready_after()
-        );
+        let delay = peer.ready_after().saturating_sub(usual);
+        assert_in_time("delay of the start", delay, Duration::from_secs(2));
         let load = Load::start(&Plan::busy(peer.listener("web"), 4));
         wait_until("100 responses", || load.count() >= 100);
         assert_eq!(failures(&load.stop(), 5), [""; 0]);
@@ -54,7 +52,7 @@ fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
 
 #[test]
 #[ignore = "system: measures time"]
-fn no_request_fails_when_a_peer_stops_under_load() {
+fn timed_no_request_fails_when_a_peer_stops_under_load() {
     run_beside_others(|| {
         let node = TestNode::start("a");
         let mut peer = Peer::start(&Settings::one("web", "http", [node.address()]).peer_line("announce = \"6s\""));
@@ -87,8 +85,8 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         wait_until("300 responses with `Connection: close`", || {
             load.inspect(|outcomes| outcomes.iter().filter(is_closing).count()) >= 300
         });
+        // Those take 0.6 s, and the peer accepts connections for ten times as long.
         let outcomes = [load.stop(), slow.stop()].concat();
-        assert_in_time!(signaled.elapsed() < Duration::from_secs(6), "{:?}", signaled.elapsed());
         assert_eq!(failures(&outcomes, 10), [""; 0]);
         let after_signal = outcomes
             .iter()
@@ -97,10 +95,10 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         let (closing, after) = after_signal.fold((0, 0), |(closing, all), response| {
             (closing + usize::from(!response.head.keeps_alive()), all + 1)
         });
-        assert_in_time!(
-            after - closing <= 100,
-            "{} responses after the signal kept their connection",
-            after - closing
+        assert_at_most(
+            "responses after the signal that kept their connection",
+            (after - closing) as f64,
+            100.0,
         );
         report::line(&format!(
             "{} requests, {after} of them after the signal, {closing} of those with `Connection: close`",

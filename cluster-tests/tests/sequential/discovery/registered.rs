@@ -8,9 +8,10 @@ use cluster_tests::cluster::{Cluster, ClusterOptions};
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::process::Process;
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::{run_alone, run_beside_others};
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
-use cluster_tests::{assert_in_time, binary, report};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
+use cluster_tests::{binary, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::json;
@@ -40,7 +41,7 @@ fn renew(cluster: &Cluster, peer: usize, ports: Range<u16>) {
 /// It runs alone: beside other tests, fifty renewals can take longer than a lease lasts.
 #[test]
 #[ignore = "system: needs root"]
-fn instances_count_while_they_renew_their_leases() {
+fn timed_instances_count_while_they_renew_their_leases() {
     run_alone(|| {
         let mut cluster = start_cluster(3, ClusterOptions::default());
         let (_nodes, revision) = (
@@ -58,9 +59,9 @@ fn instances_count_while_they_renew_their_leases() {
         // These ten still pass their checks, so only the end of their leases removes them.
         renew(&cluster, 0, 9_040..9_050);
         let last_renewal = sys::now();
-        wait_until("40 nodes", || {
+        wait_for("40 nodes", timeout_for(TTL * 2), || {
             renew(&cluster, 0, 9_000..9_040);
-            has_nodes(&cluster, 40)
+            has_nodes(&cluster, 40).then_some(())
         });
         let took = sys::now() - last_renewal;
         report::figure(
@@ -68,7 +69,7 @@ fn instances_count_while_they_renew_their_leases() {
             format!("{took:.2?}"),
         );
         assert!(took > TTL.mul_f32(0.9), "{took:?}");
-        assert_in_time!(took < TTL * 2, "{took:?}");
+        assert_in_time("the end of the leases", took, TTL * 2);
         let saved = |peer| std::fs::read_to_string(cluster.memory(peer).join("discovered.json")).unwrap_or_default();
         wait_until("the files", || {
             renew(&cluster, 0, 9_000..9_040);

@@ -6,12 +6,13 @@ use std::time::Duration;
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::process::Process;
+use cluster_tests::time_limit::{assert_in_time, is_exact};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{assert_in_time, need, procfs, report};
+use cluster_tests::{need, procfs, report};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{IPV4, IPV6, Site, listener_at};
+use super::{EXPIRY_MAX, IPV4, IPV6, Site, TAKEOVER_MAX, listener_at};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -20,11 +21,11 @@ enum Fault {
     CutOff,
 }
 
-/// Each fault, with the limit for the median time until the address answers again. No time may be above the last one.
+/// Each fault, with the limit for the median time until the address answers again.
 const FAULTS: [(Fault, Duration); 3] = [
     (Fault::Killed, Duration::from_secs(1)),
-    (Fault::Frozen, Duration::from_millis(2_500)),
-    (Fault::CutOff, Duration::from_millis(2_500)),
+    (Fault::Frozen, TAKEOVER_MAX),
+    (Fault::CutOff, TAKEOVER_MAX),
 ];
 /// The limit in the manual for the time in which two machines have an address after a partition.
 const CONFLICT_MAX: Duration = Duration::from_secs(1);
@@ -90,23 +91,19 @@ fn measure_failures(peers: u8, address: IpAddr) {
                 failed,
                 "the address does not return after {fault:?}"
             );
-            assert_in_time!(
-                site.wait_for_response(address) < CONFLICT_MAX,
-                "clients reach the holder after {fault:?}"
-            );
+            let took = site.wait_for_response(address);
+            assert_in_time(&format!("a response after the repair of {fault:?}"), took, CONFLICT_MAX);
         }
         let (median, worst) = report_times(&format!("{address} at {peers} peers, {fault:?}"), times);
-        assert_in_time!(
-            median <= median_max && worst <= FAULTS[2].1,
-            "{fault:?}: {median:?}, {worst:?}"
-        );
+        assert_in_time(&format!("median takeover after {fault:?}"), median, median_max);
+        assert_in_time(&format!("worst takeover after {fault:?}"), worst, TAKEOVER_MAX);
     }
-    site.end(address);
+    assert_in_time("expiry of the address", site.end(address), EXPIRY_MAX);
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn another_peer_takes_an_ipv4_address_when_its_holder_fails() {
+fn timed_another_peer_takes_an_ipv4_address_when_its_holder_fails() {
     run_beside_others(|| {
         measure_failures(2, IPV4);
         if is_soak() {
@@ -117,7 +114,7 @@ fn another_peer_takes_an_ipv4_address_when_its_holder_fails() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn another_peer_takes_an_ipv6_address_when_its_holder_fails() {
+fn timed_another_peer_takes_an_ipv6_address_when_its_holder_fails() {
     run_beside_others(|| {
         measure_failures(3, IPV6);
         if is_soak() {
@@ -128,11 +125,11 @@ fn another_peer_takes_an_ipv6_address_when_its_holder_fails() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
+fn timed_peers_that_do_not_hear_each_other_agree_by_their_announcements() {
     run_beside_others(|| {
         for address in [IPV4, IPV6] {
             let site = Site::with_address(2, address);
-            let first = site.wait_for_holder(address);
+            let mut first = site.wait_for_holder(address);
             // The other peer takes the address while it is cut off, but no client follows it.
             site.network().set_plugged(1 - first, false);
             wait_until("two holders", || site.hosts_with(address).len() == 2);
@@ -144,16 +141,20 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
                 .within(|| Load::start(&Plan::get(listener_at(address), 100)));
             site.network().cut(0, 1);
             pause(Duration::from_secs(3));
-            let (holders, failed) = (site.hosts_with(address), failures(&load.stop(), 5));
-            assert_in_time!(
-                holders == [first],
-                "an announcement was late, and the address is at {holders:?}"
-            );
+            let (holders, mut outcomes) = (site.hosts_with(address), load.stop());
             if holders != [first] {
-                // The rest needs the first holder.
-                continue;
+                // On a busy machine an announcement can be late. The address then moves, which breaks connections.
+                assert!(
+                    !is_exact(),
+                    "an announcement was late, and the address is at {holders:?}"
+                );
+                outcomes.retain(|outcome| outcome.response.is_ok());
+                (first, _) = wait_for("one holder", WAIT_TIMEOUT, || match site.hosts_with(address)[..] {
+                    [holder] => Some(holder),
+                    _ => None,
+                });
             }
-            assert_eq!(failed, [""; 0]);
+            assert_eq!(failures(&outcomes, 5), [""; 0]);
 
             site.network().set_plugged(first, false);
             wait_until("two holders", || site.hosts_with(address).len() == 2);
@@ -167,8 +168,8 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
                 &format!("two holders of {address} after a partition"),
                 format_args!("{conflict:.2?}"),
             );
-            assert_in_time!(conflict <= CONFLICT_MAX, "{conflict:?}");
-            site.end(address);
+            assert_in_time("two holders after a partition", conflict, CONFLICT_MAX);
+            assert_in_time("expiry of the address", site.end(address), EXPIRY_MAX);
         }
     });
 }

@@ -11,11 +11,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use cluster_tests::assert_in_time;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape, TRAFFIC_PORT};
 use cluster_tests::network::Host;
 use cluster_tests::peer::{CommandOutput, evenkeel};
-use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use cluster_tests::time_limit::timeout_for;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_for};
 use serde_json::Value;
 
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 250));
@@ -28,6 +28,10 @@ address = "fd77::250/64"
 "#;
 /// Time after which the client of a measurement tries again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
+/// Longest time from any fault of the holder until the address answers again.
+const TAKEOVER_MAX: Duration = Duration::from_millis(2_500);
+/// Longest time for which the address of a killed peer stays on its interface.
+const EXPIRY_MAX: Duration = Duration::from_secs(4);
 
 /// A cluster with one node, whose peers and client also have IPv6 addresses.
 struct Site {
@@ -130,8 +134,12 @@ impl Site {
     /// Waits until the client gets a response at the address, and returns how long that took.
     #[track_caller]
     fn wait_for_response(&self, address: IpAddr) -> Duration {
-        self.client()
-            .within(|| wait_until("a response at the floating address", || is_answered(address)))
+        let wait = || {
+            wait_for("a response at the floating address", timeout_for(TAKEOVER_MAX), || {
+                is_answered(address).then_some(())
+            })
+        };
+        self.client().within(wait).1
     }
 
     /// Runs a command at a peer.
@@ -141,14 +149,14 @@ impl Site {
             .within(|| evenkeel(&[arguments, &["--api", &api]].concat(), &[]))
     }
 
-    /// Kills all peers, and asserts that the kernel removes the address.
+    /// Kills all peers, and waits until the kernel removes the address. Returns how long that took.
     #[track_caller]
-    fn end(mut self, address: IpAddr) {
+    fn end(mut self, address: IpAddr) -> Duration {
         (0..self.peers).for_each(|peer| self.kill_peer(peer));
-        let (_, took) = wait_for("the address to expire", WAIT_TIMEOUT, || {
+        let (_, took) = wait_for("the address to expire", timeout_for(EXPIRY_MAX), || {
             self.hosts_with(address).is_empty().then_some(())
         });
-        assert_in_time!(took <= Duration::from_secs(4), "the address expired after {took:?}");
+        took
     }
 }
 

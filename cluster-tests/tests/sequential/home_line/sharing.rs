@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_tests::home_line::{EndlessDownload, FORWARDED_PORT, HomeLine, SITE, request_head, status_of};
 use cluster_tests::raw::RawClient;
 use cluster_tests::report;
+use cluster_tests::time_limit::{assert_at_least, assert_in_time};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::pause;
 use evenkeel::sys;
@@ -105,16 +106,20 @@ fn assert_line_is_shared(mbit: u32, queue_ms: u32) {
     let cubic_percent = measure_cubic(&line, mbit, &name);
 
     for carried in [fresh, later] {
-        assert!(carried.line_percent >= 80.0, "{name}");
+        assert_at_least(&format!("{name}, percent of the line"), carried.line_percent, 80.0);
         assert!(carried.dropped_percent < 3.0, "{name}");
-        assert!(carried.median_request <= 2 * kernel.median_request, "{name}");
+        assert_in_time(
+            &format!("{name}, median request"),
+            carried.median_request,
+            2 * kernel.median_request,
+        );
     }
-    assert!(cubic_percent >= 25.0, "{name}");
+    assert_at_least(&format!("{name}, percent for Cubic"), cubic_percent, 25.0);
 }
 
 #[test]
 #[ignore = "soak: measures for minutes, and needs BBR and Cubic in the kernel"]
-fn soak_a_download_shares_5_mbit_with_a_short_queue() {
+fn soak_timed_a_download_shares_5_mbit_with_a_short_queue() {
     run_beside_others(|| {
         assert_line_is_shared(5, 20);
     });
@@ -122,7 +127,7 @@ fn soak_a_download_shares_5_mbit_with_a_short_queue() {
 
 #[test]
 #[ignore = "soak: measures for minutes, and needs BBR and Cubic in the kernel"]
-fn soak_a_download_shares_5_mbit_with_a_long_queue() {
+fn soak_timed_a_download_shares_5_mbit_with_a_long_queue() {
     run_beside_others(|| {
         assert_line_is_shared(5, 2_000);
     });
@@ -130,7 +135,7 @@ fn soak_a_download_shares_5_mbit_with_a_long_queue() {
 
 #[test]
 #[ignore = "soak: measures for minutes, and needs BBR and Cubic in the kernel"]
-fn soak_a_download_shares_20_mbit_with_a_short_queue() {
+fn soak_timed_a_download_shares_20_mbit_with_a_short_queue() {
     run_beside_others(|| {
         assert_line_is_shared(20, 20);
     });
@@ -138,7 +143,7 @@ fn soak_a_download_shares_20_mbit_with_a_short_queue() {
 
 #[test]
 #[ignore = "soak: measures for minutes, and needs BBR and Cubic in the kernel"]
-fn soak_a_download_shares_20_mbit_with_a_long_queue() {
+fn soak_timed_a_download_shares_20_mbit_with_a_long_queue() {
     run_beside_others(|| {
         assert_line_is_shared(20, 2_000);
     });

@@ -4,14 +4,21 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use cluster_tests::home_line::{EndlessDownload, HOST, HomeLine, SITE, TCP_LISTENER, open_echo, status_of};
+use cluster_tests::home_line::{
+    EndlessDownload, HOST, HomeLine, SITE, TCP_LISTENER, open_echo, request_head, status_of,
+};
 use cluster_tests::raw::{End, RawClient};
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
-use cluster_tests::{assert_in_time, procfs, report};
+use cluster_tests::{procfs, report};
 use evenkeel::sys;
 
 const FLOWS_WITHIN: Duration = Duration::from_secs(2);
+/// Time after which a silent path ends its connections, and how much later a client may notice.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const END_DELAY_MAX: Duration = Duration::from_secs(5);
+const CARRIER_LEFT_WITHIN: Duration = Duration::from_secs(6);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 /// Several times the first window of a stream, so that a stall blocks the upload.
 /// More than the `buffer` of a pool, so that the request reaches the node before its body arrives.
@@ -59,6 +66,7 @@ impl LongConnections {
         let resumed = sys::now();
 
         for echo in &mut self.echoes {
+            echo.set_timeout(timeout_for(FLOWS_WITHIN));
             assert_eq!(echo.bytes(4), Ok(b"ping".to_vec()));
         }
         wait_until("more of the download than probes carry", || {
@@ -71,7 +79,7 @@ impl LongConnections {
             &format!("traffic flows after a stall of {:.0?}, ms", resumed - stalled),
             took.as_millis(),
         );
-        assert_in_time!(took < FLOWS_WITHIN, "{took:?}");
+        assert_in_time("traffic after a stall", took, FLOWS_WITHIN);
         uploading.join().expect("the upload succeeds");
     }
 }
@@ -100,7 +108,7 @@ fn finish_upload(mut client: RawClient) {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn stalls_of_2_and_5_seconds_end_no_connection_and_fail_no_request() {
+fn timed_stalls_of_2_and_5_seconds_end_no_connection_and_fail_no_request() {
     run_beside_others(|| {
         let line = HomeLine::publish(1);
         let _visitor = line.visit();
@@ -134,7 +142,7 @@ fn stalls_of_2_and_5_seconds_end_no_connection_and_fail_no_request() {
 
 #[test]
 #[ignore = "soak: waits for over a minute"]
-fn soak_stalls_of_20_and_45_seconds_end_no_connection() {
+fn soak_timed_stalls_of_20_and_45_seconds_end_no_connection() {
     run_beside_others(|| {
         let line = HomeLine::publish(1);
         let _visitor = line.visit();
@@ -155,7 +163,7 @@ fn soak_stalls_of_20_and_45_seconds_end_no_connection() {
                 &format!("new requests work after a stall of {stall:?}, ms"),
                 took.as_millis(),
             );
-            assert_in_time!(took < FLOWS_WITHIN, "{took:?}");
+            assert_in_time("a new request after a stall", took, FLOWS_WITHIN);
             wait_until("both peers", || line.servers[0].living_peers() == 2);
         }
     });
@@ -163,7 +171,7 @@ fn soak_stalls_of_20_and_45_seconds_end_no_connection() {
 
 #[test]
 #[ignore = "soak: waits for over a minute"]
-fn soak_connections_end_after_a_silent_minute_and_an_event_says_why() {
+fn soak_timed_connections_end_after_a_silent_minute_and_an_event_says_why() {
     run_beside_others(|| {
         let line = HomeLine::publish(1);
         let _visitor = line.visit();
@@ -181,15 +189,17 @@ fn soak_connections_end_after_a_silent_minute_and_an_event_says_why() {
         pause_until(stalled + Duration::from_secs(12));
         let sent = sys::now();
         assert!(status_of(SITE, "GET /").unwrap() >= 502);
-        assert_in_time!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
+        assert_in_time("an error response", sent.elapsed(), Duration::from_secs(1));
 
-        wait_for("the end of the download", Duration::from_secs(70), || {
-            connections.download.has_ended().then_some(())
-        });
+        wait_for(
+            "the end of the download",
+            SILENCE_MAX + timeout_for(END_DELAY_MAX),
+            || connections.download.has_ended().then_some(()),
+        );
         let took = stalled.elapsed();
         report::figure("connections end after", format!("{took:.1?}"));
         assert!(took > Duration::from_secs(58), "{took:?}");
-        assert_in_time!(took < Duration::from_secs(65), "{took:?}");
+        assert_in_time("delay of the end", took.saturating_sub(SILENCE_MAX), END_DELAY_MAX);
         for echo in &mut connections.echoes {
             assert!(matches!(echo.end(FLOWS_WITHIN), End::Closed | End::Reset));
         }
@@ -237,7 +247,7 @@ fn links_and_paths_connect_at_a_round_trip_of_2_seconds() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
-fn requests_leave_a_carrier_that_silently_loses_its_node_for_a_good_one() {
+fn timed_requests_leave_a_carrier_that_silently_loses_its_node_for_a_good_one() {
     run_beside_others(|| {
         let line = HomeLine::publish(1);
         let _visitor = line.visit();
@@ -254,14 +264,18 @@ fn requests_leave_a_carrier_that_silently_loses_its_node_for_a_good_one() {
         // Concurrent requests spread over both carriers.
         thread::scope(|scope| {
             for _ in 0..16 {
-                scope.spawn(|| assert_eq!(status_of(SITE, "GET /"), Ok(200)));
+                scope.spawn(|| {
+                    let mut client = RawClient::connect(SITE);
+                    client.set_timeout(timeout_for(CARRIER_LEFT_WITHIN));
+                    assert_eq!(client.request(request_head("GET /")).expect("a response").status, 200);
+                });
             }
         });
 
         // One `connect_timeout` of 3 s shows the loss.
         let took = hidden.elapsed();
         report::figure("requests leave a carrier without its node, ms", took.as_millis());
-        assert_in_time!(took < Duration::from_secs(6), "{took:?}");
+        assert_in_time("leaving the carrier", took, CARRIER_LEFT_WITHIN);
         assert_eq!(status_of(SITE, "POST /"), Ok(200));
     });
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use cluster_tests::chromium::{Chromium, Key};
 use cluster_tests::raw::RawClient;
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{pause, pause_until, wait_until};
-use cluster_tests::{assert_in_time, network, report};
+use cluster_tests::{network, report};
 use evenkeel::sys;
 
 use super::{PAGE, PASSWORD, Site, basic, send};
@@ -206,7 +207,7 @@ fn measure_latency(site: &Site) -> [Duration; 2] {
 
 #[test]
 #[ignore = "system: creates load"]
-fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
+fn timed_guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
     run_alone(|| {
         let site = Site::start(2, ROUTE);
         site.set_password("ada", PASSWORD);
@@ -259,9 +260,8 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
         report::line(&format!(
             "median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"
         ));
-        assert_in_time!(
-            flooded[1] < quiet[1] + Duration::from_millis(15),
-            "no request waits for a hash: {quiet:?} {flooded:?}"
-        );
+        // No request waits for a hash.
+        let delay = flooded[1].saturating_sub(quiet[1]);
+        assert_in_time("growth of the 99th percentile", delay, Duration::from_millis(15));
     });
 }

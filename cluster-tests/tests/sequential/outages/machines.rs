@@ -12,12 +12,15 @@ use cluster_tests::network::{self, Isolation};
 use cluster_tests::peer::{CommandOutput, Peer};
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::receiver::{WebhookServer, open_alerts};
-use cluster_tests::wait::{WAIT_TIMEOUT, pause};
+use cluster_tests::time_limit::timeout_for;
+use cluster_tests::wait::pause;
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use super::REPORTED_WITHIN;
 
 /// The peers that found the cluster.
 pub(super) const SEEDS: [usize; 3] = [0, 1, 2];
@@ -210,7 +213,7 @@ impl Machines {
     /// Waits for a condition. If it fails, it prints what the peers and the receiver know.
     #[track_caller]
     pub(super) fn wait_until(&self, what: &str, holds: impl Fn() -> bool) {
-        let deadline = sys::now() + 3 * WAIT_TIMEOUT;
+        let deadline = sys::now() + timeout_for(REPORTED_WITHIN);
         while !holds() {
             assert!(sys::now() < deadline, "waited in vain for {what}\n{}", self.describe(0));
             pause(POLL_INTERVAL);

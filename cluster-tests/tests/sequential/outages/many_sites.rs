@@ -3,9 +3,10 @@
 use std::fs;
 
 use cluster_tests::node::TestNode;
+use cluster_tests::report;
+use cluster_tests::time_limit::assert_in_time;
 use cluster_tests::turns::run_alone;
 use cluster_tests::wait::pause;
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 use super::clients::all_respond;
@@ -16,7 +17,7 @@ const SITE_COUNT: usize = 1_000;
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_folder_of_a_thousand_sites_sends_one_message() {
+fn timed_a_folder_of_a_thousand_sites_sends_one_message() {
     run_alone(|| {
         let mut machines = Machines::new();
         start_sites(&mut machines, "files = 'public'");
@@ -31,7 +32,7 @@ fn a_folder_of_a_thousand_sites_sends_one_message() {
 
 #[test]
 #[ignore = "soak: needs root"]
-fn soak_a_server_of_a_thousand_sites_sends_one_message() {
+fn soak_timed_a_server_of_a_thousand_sites_sends_one_message() {
     run_alone(|| {
         let mut machines = Machines::new();
         let node = TestNode::start("shared");
@@ -72,7 +73,7 @@ fn assert_one_alert(machines: &Machines) {
     let broken_at = sys::now();
     machines.wait_until("a notification", || !machines.notifications().is_empty());
     let took = broken_at.elapsed();
-    assert_in_time!(took <= REPORTED_WITHIN, "the notification came after {took:?}");
+    assert_in_time("the notification", took, REPORTED_WITHIN);
 
     pause(NOTIFIED_AFTER);
     let notifications = machines.notifications();

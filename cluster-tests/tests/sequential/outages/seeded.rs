@@ -6,9 +6,10 @@
 use std::time::{Duration, Instant};
 
 use cluster_tests::environment::{is_soak, variable};
+use cluster_tests::report;
+use cluster_tests::time_limit::{assert_in_time, timeout_for};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::pause;
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -34,7 +35,7 @@ const SHORT_PACE: Pace = Pace {
     // An alert about errors would outlast each repair by a minute.
     timers: "lasts_for = '5s'\nclear_after = '1s'\nerrors_percent = 'never'",
     hold: Duration::from_secs(2),
-    timeout: Duration::from_secs(60),
+    timeout: timeout_for(REPORTED_WITHIN),
 };
 const DEFAULT_PACE: Pace = Pace {
     timers: "",
@@ -44,7 +45,7 @@ const DEFAULT_PACE: Pace = Pace {
 
 #[test]
 #[ignore = "system: needs root"]
-fn faults_of_peers_are_reported_until_clients_are_served_again() {
+fn timed_faults_of_peers_are_reported_until_clients_are_served_again() {
     run_beside_others(|| {
         run_trials(&FaultKind::OF_PEERS);
     });
@@ -52,7 +53,7 @@ fn faults_of_peers_are_reported_until_clients_are_served_again() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn faults_behind_peers_are_reported_until_clients_are_served_again() {
+fn timed_faults_behind_peers_are_reported_until_clients_are_served_again() {
     run_beside_others(|| {
         run_trials(&FaultKind::BEHIND_PEERS);
     });
@@ -136,10 +137,10 @@ impl FaultTrial<'_> {
         ));
 
         if !fault.broken_sites().is_empty() {
-            assert_in_time!(notified <= REPORTED_WITHIN, "{fault:?} was reported after {notified:?}");
+            assert_in_time(&format!("the notification of {fault:?}"), notified, REPORTED_WITHIN);
         }
         if matches!(fault.kind, FaultKind::FolderNotInSettings | FaultKind::FolderNotOnDisk) {
-            assert_in_time!(named <= FOLDER_NAMED_WITHIN, "{fault:?} was named after {named:?}");
+            assert_in_time(&format!("naming {fault:?}"), named, FOLDER_NAMED_WITHIN);
         }
 
         self.wait_until("the alert of the cause", || !self.outage_notifications().is_empty())?;
