@@ -5,10 +5,12 @@
 //! command to replay the run, and exits with 1.
 
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use cluster_tests::report;
+use cluster_tests::simulation::Violation;
 use cluster_tests::simulation::scenario::{Plan, Scenario, simulate};
 use cluster_tests::simulation::system;
 use cluster_tests::simulation::trace::Trace;
@@ -45,6 +47,22 @@ fn seed(text: &str) -> Result<u64, std::num::ParseIntError> {
         .map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16))
 }
 
+/// Runs a simulation, and fails if a task has panicked. The runtime would only end that task, such as one connection.
+fn forbid_panics(run: impl FnOnce() -> Result<u64, Violation>) -> Result<u64, Violation> {
+    static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        HAS_PANICKED.store(true, Ordering::Relaxed);
+        print_panic(panic);
+    }));
+
+    let number = run()?;
+    if HAS_PANICKED.load(Ordering::Relaxed) {
+        return Err(Violation("a task has panicked".to_owned()));
+    }
+    Ok(number)
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if !system::is_fixed() {
@@ -71,7 +89,7 @@ fn main() -> ExitCode {
         duration: Duration::from_secs_f64(arguments.minutes * 60.0),
         scenario: arguments.scenario,
     };
-    match simulate(&plan, &mut Trace::new(arguments.quiet)) {
+    match forbid_panics(|| simulate(&plan, &mut Trace::new(arguments.quiet))) {
         Ok(number) => {
             report::line(&format!("trace {number:#018x}"));
             ExitCode::SUCCESS
