@@ -446,10 +446,9 @@ impl<'p> PartBuilder<'p> {
 
     /// Adds the trunks for traffic through other peers.
     pub(super) fn trunks(&mut self) {
-        if let Some(cluster) = self.cluster
-            && let Some(trunks) = &cluster.handles.trunks
-        {
-            self.children.push(trunks_child(self.context, trunks.clone()));
+        if let Some(cluster) = self.cluster {
+            self.children
+                .push(trunks_child(self.context, cluster.handles.trunks.clone()));
         }
     }
 

@@ -84,10 +84,6 @@ impl ClusterLink {
             }
         };
 
-        let trunks = transport
-            .quic
-            .is_some()
-            .then(|| create_trunks(settings, cluster, incarnation));
         let handles = ClusterHandles {
             name,
             preset,
@@ -96,7 +92,7 @@ impl ClusterLink {
             incarnation,
             link: transport.link,
             quic: transport.quic,
-            trunks,
+            trunks: create_trunks(settings, cluster, incarnation),
             gossip: Arc::default(),
         };
         Ok((Some(Self { handles, incarnations }), transport.inboxes))

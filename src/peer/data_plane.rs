@@ -147,7 +147,7 @@ impl DataPlane {
         };
 
         let needs_no_workers = settings.is_transient() && plane.settings.listeners.is_empty();
-        let count = if needs_no_workers || sys::simulation::is_simulated() {
+        let count = if needs_no_workers {
             0
         } else {
             plane.settings.workers.get()

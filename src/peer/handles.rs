@@ -168,8 +168,7 @@ impl Handles {
     pub(crate) fn trunk_statuses(&self) -> Vec<TrunkStatus> {
         self.cluster
             .iter()
-            .flat_map(|cluster| &cluster.trunks)
-            .flat_map(Trunks::statuses)
+            .flat_map(|cluster| cluster.trunks.statuses())
             .collect()
     }
 
@@ -212,8 +211,8 @@ pub struct ClusterHandles {
     pub link: Arc<dyn Link>,
     /// The same links, for invitations; `None` in a simulation.
     pub(crate) quic: Option<Arc<QuicLink>>,
-    /// The trunks for traffic through other peers; `None` in a simulation.
-    pub(crate) trunks: Option<Trunks>,
+    /// The trunks for traffic through other peers.
+    pub(crate) trunks: Trunks,
     /// Counters of gossip traffic.
     pub(crate) gossip: Arc<GossipCounters>,
 }

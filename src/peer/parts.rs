@@ -36,7 +36,7 @@ impl Peer {
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
         let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api, cluster_socket).await?;
-        let trunks = TrunksGuard(cluster.as_ref().and_then(|cluster| cluster.handles.trunks.clone()));
+        let trunks = TrunksGuard(cluster.as_ref().map(|cluster| cluster.handles.trunks.clone()));
         resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
         let dns_sockets = resources.dns.take();
         let mut add = PartBuilder::new(&settings, &resources, cluster.as_ref());

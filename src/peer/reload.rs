@@ -178,9 +178,7 @@ fn set_keys(
         if let Some(link) = &cluster.quic {
             link.set_trust(&settings.trust)?;
         }
-        if let Some(trunks) = &cluster.trunks {
-            trunks.set_trust(settings.trust.clone());
-        }
+        cluster.trunks.set_trust(settings.trust.clone());
     }
 
     if let Some(keys) = cookie_keys_after_reload(settings, own_cookie_key, &handles.data_folder) {

@@ -214,7 +214,7 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         Query::Limits(request) => encode_outcome(&limits.handle_request(from, &request)?),
         Query::Path(request) => {
             let ClusterHandles { trunks, link, .. } = handles.cluster.as_ref()?;
-            encode_outcome(&trunks.as_ref()?.handle_request(&**link, &from, &parse_json(&request)?))
+            encode_outcome(&trunks.handle_request(&**link, &from, &parse_json(&request)?))
         }
         Query::Requests(filter) => encode_outcome(&handles.own_failed_requests(&parse_json(&filter)?)),
         Query::Counters(selection) => encode_outcome(&handles.own_counters(parse_json(&selection)?)),

@@ -1,4 +1,4 @@
-//! Starts a peer in a simulation, and gives it the access that workers and clients have to a real one.
+//! Starts a peer in a simulation, and gives the simulation access to its parts.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -13,9 +13,9 @@ use evenkeel_control::tokens::SharedTokens;
 use evenkeel_control::users::BoundNames;
 use evenkeel_core::login::Logins;
 use evenkeel_core::model::{DriverName, TrafficFailure};
-use evenkeel_core::sys::{DataFolder, SharedSockets};
+use evenkeel_core::sys::DataFolder;
 use evenkeel_driver::Driver;
-use evenkeel_proxy::{CookieKeysCell, ResponseCache};
+use evenkeel_proxy::CookieKeysCell;
 use tokio::sync::mpsc;
 
 use super::{Peer, PeerSettings, PeerSockets, PeerStartError};
@@ -43,21 +43,18 @@ pub struct SimulatedParts {
     pub discovery: DiscoveryHandle,
     /// The limits and bans.
     pub limits: LimitsHandle,
-    /// The stored responses.
-    pub cache: Arc<ResponseCache>,
     /// The data folder, which a killed peer has to release.
     pub folder: DataFolder,
 }
 
 impl Peer {
-    /// Starts all parts of a peer on the current runtime, which has fakes. Its listeners need port 0, and get no
-    /// sockets.
+    /// Starts all parts of a peer on the current runtime, which has fakes.
     #[doc(hidden)]
     pub async fn start_simulated(
         settings: PeerSettings,
         drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
-        let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
+        let listeners = evenkeel_proxy::bind(&settings.proxy.listeners, settings.proxy.workers.get(), &[])?;
         let sockets = PeerSockets {
             cluster: None,
             listeners,
@@ -91,7 +88,6 @@ impl Peer {
             certificates: handles.certificates.clone(),
             discovery: handles.discovery.clone(),
             limits: handles.limits.clone(),
-            cache: Arc::clone(&handles.cache),
             folder: handles.data_folder.clone(),
         }
     }

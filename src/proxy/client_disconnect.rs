@@ -7,13 +7,12 @@
 //! runtime has already received is used.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
 use evenkeel_core::sys;
-use tokio::io::Interest;
 
 use super::buffer::BufferPool;
 use super::deadline_timer::DeadlineTimer;
@@ -61,15 +60,14 @@ impl BufferedStream<Stream> {
     /// Returns the state of the client as [`Self::poll_presence_by_reading`] does, but without reading and without a
     /// system call. It wakes no task: repeat the call after [`LOOK_INTERVAL`].
     pub(crate) fn last_known_presence(&self) -> ClientPresence {
-        let Some(tcp) = self.io.tcp() else {
+        let Some(socket) = self.io.socket() else {
             return ClientPresence::Here;
         };
-        let ready = pin!(tcp.ready(Interest::READABLE | Interest::WRITABLE));
-        match ready.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Err(_)) => ClientPresence::Gone,
-            Poll::Ready(Ok(ready)) if ready.is_write_closed() => ClientPresence::Gone,
-            Poll::Ready(Ok(ready)) if ready.is_read_closed() => ClientPresence::Ended,
-            Poll::Ready(Ok(_)) | Poll::Pending => ClientPresence::Here,
+        match socket.known_readiness() {
+            Err(_) => ClientPresence::Gone,
+            Ok(ready) if ready.is_write_closed() => ClientPresence::Gone,
+            Ok(ready) if ready.is_read_closed() => ClientPresence::Ended,
+            Ok(_) => ClientPresence::Here,
         }
     }
 }
@@ -114,6 +112,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::{Shutdown, TcpListener};
 
+    use evenkeel_core::sys::StreamSocket;
     use socket2::SockRef;
     use tokio::net::TcpStream;
 
@@ -127,7 +126,9 @@ mod tests {
         stream.set_nonblocking(true).unwrap();
         (
             client,
-            BufferedStream::new(Stream::Plain(TcpStream::from_std(stream).unwrap())),
+            BufferedStream::new(Stream::Plain(StreamSocket::Kernel(
+                TcpStream::from_std(stream).unwrap(),
+            ))),
         )
     }
 

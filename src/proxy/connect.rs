@@ -560,7 +560,7 @@ async fn connect_to_address(
     let stream = sys::connect_with_delayed_ack(host, address)
         .await
         .map_err(|error| ConnectError::from_socket(error, address))?;
-    sys::tune_connection(&stream);
+    stream.tune();
     greet_node(Stream::Plain(stream), tls, proxy_header, scratch).await
 }
 

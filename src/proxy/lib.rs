@@ -60,8 +60,6 @@ mod worker_thread;
 pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardSenders, DashboardUser};
 pub use http::buffer_disk::BufferSpace;
 pub use http::cache::ResponseCache;
-#[doc(hidden)]
-pub use http::cache::simulated::SimulatedFetch;
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};

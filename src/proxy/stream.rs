@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use evenkeel_core::peer_trunk::CarriedStream;
+use evenkeel_core::sys::StreamSocket;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -22,7 +23,7 @@ use super::tls_stream::TlsStream;
 /// A connection to a client or to a node.
 #[derive(Debug)]
 pub(crate) enum Stream {
-    Plain(TcpStream),
+    Plain(StreamSocket),
     Tls(Box<TlsStream>),
     /// A stream of an HTTP/2 connection. Its bytes are the data of the bodies; see [`Framed`] for the other parts.
     Http2(H2Stream),
@@ -112,13 +113,18 @@ impl Stream {
         }
     }
 
-    /// Returns the TCP connection, if it carries only this stream.
-    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
+    /// Returns the socket, if it carries only this stream.
+    pub(crate) fn socket(&self) -> Option<&StreamSocket> {
         match self {
-            Self::Plain(stream) => Some(stream),
-            Self::Tls(stream) => stream.transport().tcp(),
+            Self::Plain(socket) => Some(socket),
+            Self::Tls(stream) => stream.transport().socket(),
             Self::Http2(_) | Self::Carried(_) | Self::Detached => None,
         }
+    }
+
+    /// Returns [`Self::socket`] if it is one of the kernel.
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
+        self.socket()?.kernel()
     }
 
     /// Returns ready once the client has reset its HTTP/2 stream. Never ready for connections without HTTP/2, which
@@ -158,7 +164,7 @@ pub(crate) trait Framed {
 impl Framed for Stream {
     fn plain_socket(&self) -> Option<&TcpStream> {
         if let Self::Plain(socket) = self {
-            Some(socket)
+            socket.kernel()
         } else {
             None
         }
@@ -197,13 +203,6 @@ impl Framed for tokio::io::Empty {}
 pub(crate) trait AbortOnClose {
     /// Makes the connection reset when it is closed.
     fn abort_on_close(&self);
-}
-
-impl AbortOnClose for TcpStream {
-    fn abort_on_close(&self) {
-        // Best effort: if this fails, the other side sees a normal end.
-        let _ = self.set_zero_linger();
-    }
 }
 
 impl AbortOnClose for Stream {

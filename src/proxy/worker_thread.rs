@@ -5,7 +5,10 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evenkeel_core::sys;
+use evenkeel_core::sys::simulation::is_simulated;
+use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::oneshot;
+use tokio::task::{LocalSet, spawn_local};
 
 use super::worker;
 use super::worker::context::{TrafficPhase, WorkerContext};
@@ -17,33 +20,35 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     let (stop_on_drop, stop_signal) = oneshot::channel();
     let (result_sender, result_receiver) = oneshot::channel();
 
-    sys::spawn_thread(&format!("worker-{index}"), move || {
-        let running = RunningWorkerGuard::new(&shared);
-        let result = match catch_unwind(AssertUnwindSafe(|| worker::run(index, shared.clone(), stop_signal))) {
-            Ok(returned) => returned.map_err(|error| error.to_string()),
-            Err(_) => Err("the worker panicked".to_owned()),
-        };
-
-        // Closing this worker's sockets makes the kernel give new connections to the other workers. Sockets that are
-        // shared with another process for a handover stay open.
-        if !shared.phase.borrow().shares_sockets() {
-            for listener in shared.listeners.borrow().iter() {
-                listener.close_worker_sockets(index);
-            }
-        }
-
-        drop(running);
-        // Sending fails if the returned future was dropped.
-        let _ = result_sender.send(result);
-    })?;
+    // Sending a result fails if the returned future was dropped.
+    if is_simulated() {
+        spawn_local(async move {
+            let running = RunningWorkerGuard::new(index, &shared);
+            // The tasks of the worker end with this set, as they do with the runtime of a thread.
+            let result = LocalSet::new()
+                .run_until(worker::run(index, shared.clone(), stop_signal))
+                .await;
+            drop(running);
+            let _ = result_sender.send(result);
+        });
+    } else {
+        sys::spawn_thread(&format!("worker-{index}"), move || {
+            let running = RunningWorkerGuard::new(index, &shared);
+            let result = catch_unwind(AssertUnwindSafe(|| {
+                run_in_own_runtime(index, shared.clone(), stop_signal)
+            }));
+            drop(running);
+            let _ = result_sender.send(result.unwrap_or_else(|_| Err(io::Error::other("the worker panicked"))));
+        })?;
+    }
 
     Ok(async move {
         let _stop_on_drop = stop_on_drop;
         let Ok(result) = result_receiver.await else {
             return "the worker thread ended without a result".to_owned();
         };
-        if let Err(reason) = result {
-            return reason;
+        if let Err(error) = result {
+            return error.to_string();
         }
 
         let is_shutting_down = matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending);
@@ -55,18 +60,40 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     })
 }
 
-/// Counts a worker thread as running until this guard is dropped.
-struct RunningWorkerGuard<'a>(&'a WorkerContext);
+/// Runs a worker, and blocks the calling thread until it ends.
+fn run_in_own_runtime(index: usize, shared: WorkerContext, stop_signal: oneshot::Receiver<()>) -> io::Result<()> {
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default())?;
+    let result = runtime.block_on(worker::run(index, shared, stop_signal));
+
+    // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
+    runtime.shutdown_background();
+    result
+}
+
+/// Counts a worker as running, and keeps its sockets open, until this guard is dropped.
+struct RunningWorkerGuard<'a> {
+    index: usize,
+    shared: &'a WorkerContext,
+}
 
 impl<'a> RunningWorkerGuard<'a> {
-    fn new(shared: &'a WorkerContext) -> Self {
+    fn new(index: usize, shared: &'a WorkerContext) -> Self {
         shared.running.send_modify(|count| *count += 1);
-        Self(shared)
+        Self { index, shared }
     }
 }
 
 impl Drop for RunningWorkerGuard<'_> {
     fn drop(&mut self) {
-        self.0.running.send_modify(|count| *count -= 1);
+        // Closing this worker's sockets makes the kernel give new connections to the other workers. Sockets that are
+        // shared with another process for a handover stay open.
+        if !self.shared.phase.borrow().shares_sockets() {
+            for listener in self.shared.listeners.borrow().iter() {
+                listener.close_worker_sockets(self.index);
+            }
+        }
+        self.shared.running.send_modify(|count| *count -= 1);
     }
 }

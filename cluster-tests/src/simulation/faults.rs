@@ -95,7 +95,7 @@ impl Fault {
             }
             Self::Unplugged(peer) => {
                 Self::Stranded(peer).set_condition(peers, is_active);
-                peers.segment.set_unplugged(peer, is_active);
+                peers.set_unplugged(peer, is_active);
             }
             Self::Killed(_) | Self::Left(_) | Self::Starved(_) | Self::PowerCut(_) | Self::Wiped(_) => {}
         }
@@ -108,6 +108,8 @@ pub(super) struct FaultInjector {
     rng: Rng,
     /// True if machines fail too, and all peers at once.
     has_machine_faults: bool,
+    /// True if nodes may freeze, which a check of their port does not notice.
+    pub(super) freezes_nodes: bool,
     /// True if a disk was lost since all faults have ended. Two lost disks may lose the catalog.
     has_wiped: bool,
     /// True once a clock was wrong.
@@ -123,6 +125,7 @@ impl FaultInjector {
         Self {
             rng,
             has_machine_faults,
+            freezes_nodes: false,
             has_wiped,
             has_set_clock,
             next,
@@ -231,6 +234,7 @@ impl FaultInjector {
             8..10 => Fault::Cut(vec![(peer, other)]),
             10 => Fault::Cut(self.partition(count)),
             11..13 => Fault::Loss(self.rng.below(300)),
+            14 if self.freezes_nodes => Fault::Node(node, NodeCondition::Frozen),
             13..15 => Fault::Node(node, NodeCondition::Refuses),
             15 => Fault::Node(node, NodeCondition::Silent),
             16..18 => Fault::Unreached(peer, vec![node]),

@@ -1,10 +1,11 @@
-//! Simulates a cluster from a seed. Each peer runs all parts of a real one and its API, in virtual time. The same seed
+//! Simulates a cluster from a seed. Each peer runs all parts of a real one, its workers and its API, in virtual time. The same seed
 //! produces the same trace, so a failure can be replayed. `src/bin/simulate.rs` is the command.
 //!
 //! | files | job |
 //! | --- | --- |
 //! | `peers.rs`, `process.rs`, `setup.rs` | run the peers in lockstep; one running peer; their settings |
-//! | `machine.rs`, `nodes.rs`, `segment.rs`, `authority.rs`, `driver.rs` | the fakes around a peer |
+//! | `machine.rs`, `sockets/`, `segment.rs`, `authority.rs`, `driver.rs` | the fakes around a peer |
+//! | `nodes.rs`, `node_server.rs`, `clients.rs`, `bodies.rs` | HTTP servers and clients on those sockets |
 //! | `system.rs` | makes random numbers and clocks of the process deterministic |
 //! | `faults.rs` | injects random faults |
 //! | `scenario.rs`, `invariants.rs`, `catalogs.rs` | scenarios and invariants for gossip and health checks |
@@ -12,14 +13,18 @@
 //! | `quiet_peers.rs` | the scenario for peers without a vote in private regions |
 //! | `unused_peers.rs` | the scenario for peers that have run alone, and get a list of seeds |
 //! | `transient_peers/` | the scenario for programs that embed a peer, offer services and call each other |
+//! | `traffic/` | the scenarios for requests: with random faults, and with the times that the manual promises |
 //! | `shared_state/` | clients and invariants for everything else that peers share |
 
 mod authority;
+mod bodies;
 mod catalogs;
+mod clients;
 mod driver;
 mod faults;
 mod invariants;
 mod machine;
+mod node_server;
 mod nodes;
 mod peers;
 mod process;
@@ -29,8 +34,10 @@ pub mod scenario;
 mod segment;
 mod setup;
 mod shared_state;
+mod sockets;
 pub mod system;
 pub mod trace;
+mod traffic;
 mod transient_peers;
 mod unused_peers;
 

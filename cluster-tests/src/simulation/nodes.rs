@@ -1,75 +1,126 @@
-//! Simulated nodes: which of them respond, and which peers can reach them.
+//! Simulated nodes: which of them run, and which peers can reach them. Each is an HTTP server on a machine of its own.
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
-use evenkeel::sys::{self, Rng};
-use evenkeel_core::model::{Check, CheckTarget, NodeId};
-use evenkeel_core::probe::{CheckFuture, ProbeError, ProbePhase, ProbeReport, ProbeSuccess, SimulatedNodes};
-use tokio::time::sleep;
+use evenkeel::sys::Rng;
+use evenkeel_core::model::NodeId;
+use tokio::runtime::Handle;
 
-/// Shortest response time, and the range of the random time added to it.
-const RESPONSE_MS: (usize, usize) = (1, 8);
+use super::node_server::{Application, NodeCapacity, NodeServer};
+use super::setup::peer_address;
+use super::sockets::Sockets;
 
 /// How a simulated node behaves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum NodeCondition {
     /// The node responds.
     Up,
-    /// The node refuses connections.
+    /// Its process is dead, so its machine refuses connections.
     Refuses,
-    /// The node never responds.
+    /// Its machine is cut from all others.
     Silent,
+    /// Its machine accepts connections, but its process does no work. It continues where it was.
+    Frozen,
 }
 
-/// All simulated nodes. Clones share their state.
-#[derive(Clone, Debug)]
-pub(super) struct Nodes(Arc<Mutex<State>>);
+/// All simulated nodes.
+#[derive(Debug)]
+pub(super) struct Nodes {
+    sockets: Sockets,
+    runtime: Handle,
+    state: Mutex<NodeTable>,
+}
 
 #[derive(Debug)]
-struct State {
-    conditions: Vec<NodeCondition>,
-    /// Pairs of peer and node whose path is cut.
-    cuts: BTreeSet<(usize, usize)>,
+struct NodeTable {
+    nodes: Vec<NodeMachine>,
+    application: Option<Arc<dyn Application>>,
     rng: Rng,
-    check_count: u64,
+}
+
+#[derive(Debug)]
+struct NodeMachine {
+    condition: NodeCondition,
+    capacity: NodeCapacity,
+    /// `None`: its process is dead.
+    server: Option<NodeServer>,
 }
 
 impl Nodes {
-    /// Creates `count` nodes, all up.
-    pub(super) fn new(count: usize, rng: Rng) -> Self {
-        let state = State {
-            conditions: vec![NodeCondition::Up; count],
-            cuts: BTreeSet::new(),
-            rng,
-            check_count: 0,
+    /// Starts `count` nodes on this runtime. Without an application, they respond only to health checks.
+    pub(super) fn new(count: usize, sockets: Sockets, runtime: Handle, rng: Rng) -> Self {
+        let dead = |_| NodeMachine {
+            condition: NodeCondition::Refuses,
+            capacity: NodeCapacity::default(),
+            server: None,
         };
-        Self(Arc::new(Mutex::new(state)))
+        let table = NodeTable {
+            nodes: (0..count).map(dead).collect(),
+            application: None,
+            rng,
+        };
+        let nodes = Self {
+            sockets,
+            runtime,
+            state: Mutex::new(table),
+        };
+        for node in 0..count {
+            nodes.set(node, NodeCondition::Up);
+        }
+        nodes
     }
 
-    /// Returns the nodes as this peer can reach them.
-    pub(super) fn seen_by(&self, peer: usize) -> Arc<dyn SimulatedNodes> {
-        Arc::new(PeerToNodes {
-            peer,
-            nodes: self.clone(),
-        })
+    /// Starts all nodes again with this application, each with the capacity that the function `capacity` returns.
+    pub(super) fn deploy(&self, application: Arc<dyn Application>, capacity: impl Fn(usize) -> NodeCapacity) {
+        self.state().application = Some(application);
+        for node in 0..self.count() {
+            self.set(node, NodeCondition::Refuses);
+            self.state().nodes[node].capacity = capacity(node);
+            self.set(node, NodeCondition::Up);
+        }
     }
 
     /// Changes how a node behaves.
     pub(super) fn set(&self, node: usize, condition: NodeCondition) {
-        self.state().conditions[node] = condition;
+        let NodeTable {
+            nodes,
+            application,
+            rng,
+        } = &mut *self.state();
+        let machine = &mut nodes[node];
+        let ip = address(node).ip();
+        machine.condition = condition;
+        self.sockets.set_unplugged(ip, condition == NodeCondition::Silent);
+
+        if condition == NodeCondition::Refuses {
+            self.sockets.close_all(ip);
+            machine.server = None;
+            return;
+        }
+
+        let _entered = self.runtime.enter();
+        let server = machine.server.get_or_insert_with(|| {
+            let listener = self.sockets.on(ip).listen_at_every_port();
+            NodeServer::start(
+                node,
+                listener,
+                machine.capacity,
+                application.clone(),
+                Rng::from_seed(rng.bits()),
+            )
+        });
+        server.set_frozen(condition == NodeCondition::Frozen);
     }
 
     /// Returns the number of nodes.
     pub(super) fn count(&self) -> usize {
-        self.state().conditions.len()
+        self.state().nodes.len()
     }
 
     /// Returns how a node behaves.
     pub(super) fn condition(&self, node: usize) -> NodeCondition {
-        self.state().conditions[node]
+        self.state().nodes[node].condition
     }
 
     /// Returns whether the node at this address responds.
@@ -77,70 +128,20 @@ impl Nodes {
         self.condition(number(address)) == NodeCondition::Up
     }
 
-    /// Cuts or restores the path from a peer to a node.
+    /// Cuts or restores the path between a peer and a node.
     pub(super) fn set_cut(&self, peer: usize, node: usize, is_cut: bool) {
-        let mut state = self.state();
-        if is_cut {
-            state.cuts.insert((peer, node));
-        } else {
-            state.cuts.remove(&(peer, node));
-        }
+        let (peer, node) = (peer_address(peer).ip(), address(node).ip());
+        self.sockets.set_cut(peer, node, is_cut);
+        self.sockets.set_cut(node, peer, is_cut);
     }
 
-    /// Returns whether the path from a peer to a node is cut.
+    /// Returns whether the path between a peer and a node is cut.
     pub(super) fn is_cut(&self, peer: usize, node: usize) -> bool {
-        self.state().cuts.contains(&(peer, node))
+        self.sockets.is_cut(peer_address(peer).ip(), address(node).ip())
     }
 
-    /// Returns the number of health checks started.
-    pub(super) fn check_count(&self) -> u64 {
-        self.state().check_count
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        super::lock(&self.0)
-    }
-}
-
-#[derive(Debug)]
-struct PeerToNodes {
-    peer: usize,
-    nodes: Nodes,
-}
-
-impl SimulatedNodes for PeerToNodes {
-    fn ask(&self, target: &CheckTarget, check: &Check) -> CheckFuture {
-        let (peer, nodes, timeout) = (self.peer, self.nodes.clone(), check.timeout);
-        let node = number(target.address);
-        Box::pin(async move {
-            let began = sys::now();
-            let response_time = {
-                let mut state = nodes.state();
-                state.check_count += 1;
-                let (least, spread) = RESPONSE_MS;
-                Duration::from_millis((least + state.rng.below(spread)) as u64)
-            };
-            let is_silent = || nodes.is_cut(peer, node) || nodes.condition(node) == NodeCondition::Silent;
-            sleep(if is_silent() {
-                timeout
-            } else {
-                response_time.min(timeout)
-            })
-            .await;
-            // A peer that was starved meanwhile reports a timeout, as with a real deadline.
-            let total = sys::now() - began;
-            let outcome = if is_silent() || total >= timeout {
-                Err(ProbeError::TimedOut(ProbePhase::Connect))
-            } else if nodes.condition(node) == NodeCondition::Refuses {
-                Err(ProbeError::Refused)
-            } else {
-                Ok(ProbeSuccess::Connected)
-            };
-            ProbeReport {
-                connect: outcome.is_ok().then_some(response_time),
-                ..ProbeReport::of(outcome, total)
-            }
-        })
+    fn state(&self) -> MutexGuard<'_, NodeTable> {
+        super::lock(&self.state)
     }
 }
 

@@ -2,15 +2,16 @@
 //! runtimes in turn, one step at a time.
 //!
 //! Separate runtimes make it possible to kill and to starve a peer. Killing a peer drops its runtime, whatever it was
-//! doing. A starved peer's runtime does not run for a while, and then finds all its timers late. The network between
-//! the peers also has a runtime, which runs first in every step.
+//! doing. A starved peer's runtime does not run for a while, and then finds all its timers late. The links between
+//! the peers, the nodes and the clients share one more runtime, which runs first in every step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel::sys::simulation::{ClosedPorts, SimulatedMachine};
+use evenkeel::sys::simulation::{SimulatedMachine, SimulatedTcp};
 use evenkeel::sys::{self, Rng};
+use evenkeel_cluster::carry::SimulatedUdp;
 use evenkeel_cluster::link::memory::{NetworkPath, SimulatedNetwork};
 use evenkeel_core::model::{AdminState, Catalog, NodeId, PeerState, TrafficFailure, Verdict};
 use evenkeel_driver::Driver;
@@ -18,12 +19,14 @@ use http::Extensions;
 use tokio::runtime::Runtime;
 
 use super::authority::Authority;
+use super::clients::HttpClients;
 use super::driver::{Journal, RecordingDriver};
 use super::machine::Machine;
 use super::nodes::{self, Nodes};
 use super::process::{Process, new_runtime, run_until};
 use super::segment::Segment;
 use super::setup::{Setup, peer_address, peer_number};
+use super::sockets::Sockets;
 
 /// Virtual time of one step. A message arrives within two steps.
 pub(super) const STEP: Duration = Duration::from_millis(2);
@@ -36,7 +39,9 @@ pub(super) struct Peers {
     pub(super) segment: Segment,
     pub(super) authority: Authority,
     pub(super) journal: Journal,
+    pub(super) clients: HttpClients,
     nodes: Nodes,
+    sockets: Sockets,
     network: SimulatedNetwork,
     network_runtime: Runtime,
     rng: Rng,
@@ -83,11 +88,11 @@ impl Peers {
             }
         };
         let (slots, segment) = ((0..setup.peers).map(slot).collect(), Segment::new(setup.peers));
-        let (authority, nodes, rng) = (
-            Authority::new(began, segment.clone()),
-            Nodes::new(nodes, fork()),
-            fork(),
-        );
+        let authority = Authority::new(began, segment.clone());
+        let sockets = Sockets::new(fork());
+        let nodes = Nodes::new(nodes, sockets.clone(), network_runtime.handle().clone(), fork());
+        let clients = HttpClients::new(&sockets, network_runtime.handle().clone());
+        let rng = fork();
         let (journal, elapsed, steps) = Default::default();
         Self {
             slots,
@@ -95,7 +100,9 @@ impl Peers {
             segment,
             authority,
             journal,
+            clients,
             nodes,
+            sockets,
             network,
             network_runtime,
             rng,
@@ -129,7 +136,7 @@ impl Peers {
 
     /// Returns a hash of all network traffic.
     pub(super) fn trace(&self) -> u64 {
-        self.network.trace_hash()
+        self.network.trace_hash() ^ self.sockets.trace_hash()
     }
 
     /// Returns the peers that run, including starved ones but not those that are leaving.
@@ -174,6 +181,13 @@ impl Peers {
         links.map_or(0, |links| {
             links.counts.channels.iter().map(|counts| counts.bytes_sent).sum()
         })
+    }
+
+    /// Returns the number of connections that peers have begun to open to nodes.
+    pub(super) fn connections_to_nodes(&self) -> u64 {
+        (0..self.count())
+            .map(|peer| self.sockets.connections_from(peer_address(peer).ip()))
+            .sum()
     }
 
     /// Returns how often a peer has started.
@@ -252,8 +266,10 @@ impl Peers {
         let (machine, mut fakes) = (Arc::clone(&self.slots[peer].machine), Extensions::new());
         fakes.insert::<Arc<dyn SimulatedMachine>>(Arc::<Machine>::clone(&machine));
         fakes.insert(self.network.clone());
-        fakes.insert(ClosedPorts);
-        fakes.insert(self.nodes.seen_by(peer));
+        let ip = peer_address(peer).ip();
+        self.sockets.restore_power(ip);
+        fakes.insert::<Arc<dyn SimulatedTcp>>(Arc::new(self.sockets.on(ip)));
+        fakes.insert::<Arc<dyn SimulatedUdp>>(Arc::new(self.sockets.on(ip)));
         fakes.insert(self.segment.open(peer));
         fakes.insert(self.authority.seen_by(peer));
         let driver: Arc<dyn Driver> = Arc::new(RecordingDriver {
@@ -275,6 +291,7 @@ impl Peers {
     /// Kills a peer without notice to the others.
     pub(super) fn kill(&mut self, peer: usize) {
         self.on_network(|network| network.kill(peer_address(peer)));
+        self.sockets.close_all(peer_address(peer).ip());
         self.authority.set_answers(peer, None);
         self.slots[peer].process = None;
         self.machine(peer).sync();
@@ -284,6 +301,7 @@ impl Peers {
     pub(super) fn cut_power(&mut self, peer: usize) {
         self.machine(peer).cut_power(self.now());
         self.segment.cut_power(peer);
+        self.sockets.cut_power(peer_address(peer).ip());
         self.kill(peer);
     }
 
@@ -326,9 +344,16 @@ impl Peers {
         }
     }
 
+    /// Cuts a peer's machine from its Ethernet segment and from all sockets of others, or connects it again.
+    pub(super) fn set_unplugged(&self, peer: usize, is_unplugged: bool) {
+        self.segment.set_unplugged(peer, is_unplugged);
+        self.sockets.set_unplugged(peer_address(peer).ip(), is_unplugged);
+    }
+
     /// Cuts or restores the link from one peer to another, in this direction only.
     pub(super) fn set_cut(&self, from: usize, to: usize, is_cut: bool) {
         let (from, to) = (peer_address(from), peer_address(to));
+        self.sockets.set_cut(from.ip(), to.ip(), is_cut);
         self.on_network(|network| {
             if is_cut {
                 network.cut(from, to);
@@ -345,15 +370,15 @@ impl Peers {
             delay: round_trip / 2,
             ..NetworkPath::default()
         };
-        self.on_network(|network| {
-            [(one, other), (other, one)]
-                .into_iter()
-                .for_each(|(a, b)| network.set_path(a, b, path));
-        });
+        for (from, to) in [(one, other), (other, one)] {
+            self.on_network(|network| network.set_path(from, to, path));
+            self.sockets.set_delay(from.ip(), to.ip(), path.delay);
+        }
     }
 
     /// Sets the share of packets that are lost between peers.
     pub(super) fn set_loss(&self, loss: f64) {
+        self.sockets.set_loss(loss);
         self.on_network(|network| {
             network.set_default_path(NetworkPath {
                 loss,
@@ -383,6 +408,7 @@ impl Peers {
 
     /// Advances the network and all peers by a step of this length. Longer steps cost less, and delay messages more.
     pub(super) fn step_by(&mut self, step: Duration) {
+        self.sockets.advance(self.elapsed);
         self.elapsed += step;
         self.steps += 1;
         let (until, count) = (self.now(), self.count());

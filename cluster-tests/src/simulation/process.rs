@@ -15,7 +15,7 @@ use http::Extensions;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{advance, sleep_until};
 
 /// The status and the body of a response of the API. The channel closes if the peer is killed before it responds.
@@ -50,6 +50,8 @@ pub(super) struct Process {
     peer: Option<HostedPeer>,
     leaving: Option<JoinHandle<bool>>,
     fakes: Arc<Extensions>,
+    /// The tasks of the workers, which cannot move between threads.
+    workers: LocalSet,
     // The last field, because the fields above must be dropped before the runtime.
     runtime: Runtime,
 }
@@ -63,6 +65,7 @@ impl Process {
         elapsed: Duration,
     ) -> Self {
         let (runtime, fakes) = (new_runtime(), Arc::new(fakes));
+        let workers = LocalSet::new();
         let starting = async {
             advance(elapsed).await;
             if settings.peer.is_transient() {
@@ -79,7 +82,7 @@ impl Process {
             let api = SimulatedApi::start(&peer, settings.api).await;
             (Some(api), HostedPeer::Ordinary(Box::new(peer)), parts)
         };
-        let (api, peer, parts) = with_fakes(&fakes, || runtime.block_on(starting));
+        let (api, peer, parts) = block_on(&runtime, &workers, &fakes, starting);
         let handles = peer.inner().handles().clone();
         Self {
             parts,
@@ -89,6 +92,7 @@ impl Process {
             peer: Some(peer),
             leaving: None,
             fakes,
+            workers,
             runtime,
         }
     }
@@ -114,13 +118,14 @@ impl Process {
 
     /// Lets the process work until its clock reaches `until`.
     pub(super) fn run_until(&self, until: Instant) {
-        with_fakes(&self.fakes, || run_until(&self.runtime, until));
+        let sleeping = async { sleep_until(until.into()).await };
+        block_on(&self.runtime, &self.workers, &self.fakes, sleeping);
     }
 
     /// Moves the clock of a starved process to the present, so that its timers are late.
     pub(super) fn wake(&self, now: Instant) {
         let waking = async { advance(now.saturating_duration_since(evenkeel::sys::now())).await };
-        with_fakes(&self.fakes, || self.runtime.block_on(waking));
+        block_on(&self.runtime, &self.workers, &self.fakes, waking);
     }
 
     /// Sends a request to the API. The peer begins to handle it before this returns.
@@ -173,7 +178,18 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.parts.folder.release().expect("can release the data folder");
+
+        // The ends of requests read the clock.
+        let workers = std::mem::take(&mut self.workers);
+        self.enter(|_| drop(workers));
     }
+}
+
+/// Lets a process work until a future ends.
+fn block_on<T>(runtime: &Runtime, workers: &LocalSet, fakes: &Arc<Extensions>, future: impl Future<Output = T>) -> T {
+    // The supervisor starts the workers, and is no task of their set.
+    let _entered = workers.enter();
+    with_fakes(fakes, || workers.block_on(runtime, future))
 }
 
 /// Runs a runtime until its virtual clock reaches `until`. The clock jumps from timer to timer.

@@ -11,7 +11,7 @@ use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
 use super::unused_peers;
-use super::{Violation, catalogs, quiet_peers, random_time, regions, shared_state, transient_peers};
+use super::{Violation, catalogs, quiet_peers, random_time, regions, shared_state, traffic, transient_peers};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -57,6 +57,12 @@ pub enum Scenario {
     /// Three peers are ordinary. The others are in programs that offer services and call each other, while they stop,
     /// crash, restart and are cut off. It needs at least 7 peers, and has nodes of its own.
     TransientPeers,
+    /// Clients send 200 requests a second, and check each response, while peers, nodes, disks and the network fail. Some
+    /// requests are carried to a private region. It has nodes of its own.
+    Traffic,
+    /// One fault after the other meets requests, which have to end at the times that the manual promises. It has peers
+    /// and nodes of its own.
+    Promises,
 }
 
 /// The parameters of a simulation.
@@ -94,6 +100,8 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::UnusedPeers => return unused_peers::simulate(plan, trace),
         Scenario::QuietPeers => return quiet_peers::simulate(plan, trace),
         Scenario::TransientPeers => return transient_peers::simulate(plan, trace),
+        Scenario::Traffic => return traffic::random_faults::simulate(plan, trace),
+        Scenario::Promises => return traffic::promises::simulate(plan.seed, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
@@ -118,7 +126,9 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         | Scenario::Regions
         | Scenario::UnusedPeers
         | Scenario::QuietPeers
-        | Scenario::TransientPeers => {}
+        | Scenario::TransientPeers
+        | Scenario::Traffic
+        | Scenario::Promises => {}
     }
     if let Some(restarted) = run.peers.restarted_part() {
         return Err(Violation(restarted));
@@ -299,7 +309,7 @@ impl Run<'_> {
         let count = self.peers.count();
         let started = self.peers.elapsed();
         let sent = |run: &Self| (0..count).map(|peer| run.peers.bytes_sent(peer)).sum::<u64>();
-        let (sent_before, checks_before) = (sent(self), self.peers.nodes().check_count());
+        let (sent_before, checks_before) = (sent(self), self.peers.connections_to_nodes());
         self.invariants.rules = Rules {
             no_death: true,
             no_down: true,
@@ -312,7 +322,7 @@ impl Run<'_> {
             .figure("bytes sent, a second and peer", &per_peer(sent(self) - sent_before));
         self.trace.figure(
             "checks, a second and peer",
-            &per_peer(self.peers.nodes().check_count() - checks_before),
+            &per_peer(self.peers.connections_to_nodes() - checks_before),
         );
         self.invariants.rules.no_death = false;
         let dead = self.rng.below(count);

@@ -14,11 +14,17 @@ use super::nodes;
 
 /// Number of peers that are the seeds of all peers.
 pub(super) const SEEDS: usize = 3;
+/// Number of workers of each peer. The default would make the trace depend on the machine.
+const WORKERS: usize = 2;
+/// The port of the HTTP listener of a peer that has one.
+pub(super) const HTTP_PORT: u16 = 80;
 
 /// The settings in which simulations differ.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Setup {
     pub(super) peers: usize,
+    /// Further keys of `[peer]`.
+    pub(super) peer: String,
     /// Further keys of `[cluster]`.
     pub(super) cluster: String,
     /// The sections of all peers. `LIST_FILE` stands for the path of the list on each machine.
@@ -30,6 +36,8 @@ pub(super) struct Setup {
     pub(super) regions: Vec<&'static str>,
     /// True if the peers have the preset `wan`, and not `lan`.
     pub(super) is_wan: bool,
+    /// True if the peers have a cluster key. Without one, they cannot open trunks.
+    pub(super) has_cluster_key: bool,
     /// The peers whose settings have no `[cluster]` at their next start.
     pub(super) alone: Vec<usize>,
     /// The peers that programs embed without a data folder, each with the id for its next start.
@@ -60,6 +68,8 @@ impl Setup {
             data_dir = {folder:?}
             announce = "0s"
             region = "{region}"
+            workers = {WORKERS}
+            {}
 
             [cluster]
             listen = "127.0.0.1:7940"
@@ -68,7 +78,7 @@ impl Setup {
             {common}
             {serving}
             "#,
-            self.cluster
+            self.peer, self.cluster
         );
         let loaded = config::load_text(&text, &SettingsSources::default());
         let mut settings = loaded.unwrap_or_else(|error| panic!("{error}")).settings;
@@ -82,13 +92,15 @@ impl Setup {
         cluster.seeds = (0..self.peers.min(SEEDS))
             .map(|seed| Seed::Address(peer_address(seed)))
             .collect();
-        // Without a cluster key, the peers have to share the key for sessions.
-        let (authorities, certificate, key) = Default::default();
-        cluster.trust = TrustSource::Authority(AuthorityFiles {
-            authorities,
-            certificate,
-            key,
-        });
+        if !self.has_cluster_key {
+            // Without a cluster key, the peers have to share the key for sessions.
+            let (authorities, certificate, key) = Default::default();
+            cluster.trust = TrustSource::Authority(AuthorityFiles {
+                authorities,
+                certificate,
+                key,
+            });
+        }
         settings.peer.cluster.take_if(|_| self.alone.contains(&peer));
         settings
     }
@@ -122,6 +134,11 @@ pub(super) fn peer_id(peer: usize) -> PeerId {
 /// Returns the number of the peer with this id.
 pub(super) fn peer_number(id: &PeerId) -> Option<usize> {
     id.as_str().strip_prefix('p')?.parse().ok()
+}
+
+/// Returns the address of a listener of a peer.
+pub(super) fn listener_address(peer: usize, port: u16) -> SocketAddr {
+    SocketAddr::new(peer_address(peer).ip(), port)
 }
 
 /// Returns the address of a peer, from 10.0.0.1 on.

@@ -45,18 +45,48 @@ fn seeds(fixed: &[u32], fresh: usize) -> Vec<String> {
     }
 }
 
+/// Returns the lines of a scenario with three peers and one round of faults.
+fn trace_of(scenario: &str, seed: u32) -> String {
+    let arguments = format!("--seed {seed} --peers 3 --minutes 0.1 --scenario {scenario}");
+    let output = simulate(&arguments).output().expect("the simulation runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    lines(&output)
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let run = |seed: u32| {
-        let arguments = format!("--seed {seed} --peers 3 --minutes 0.1 --scenario shared-state");
-        let output = simulate(&arguments).output().expect("the simulation runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        lines(&output)
-    };
-    let first = run(0x51);
+    let first = trace_of("shared-state", 0x51);
     assert!(first.lines().count() > 80, "a round has many events: {first}");
-    assert_eq!(first, run(0x51));
-    assert_ne!(first, run(0x52), "another seed gives another trace");
+    assert_eq!(first, trace_of("shared-state", 0x51));
+    assert_ne!(
+        first,
+        trace_of("shared-state", 0x52),
+        "another seed gives another trace"
+    );
+}
+
+#[test]
+fn the_same_seed_gives_the_same_requests_and_packets() {
+    let first = trace_of("traffic", 0x51);
+    assert!(first.contains(" ms: "), "some requests fail during the faults: {first}");
+    assert_eq!(first, trace_of("traffic", 0x51));
+}
+
+#[test]
+fn no_body_is_wrong_and_no_post_is_repeated_whatever_fails() {
+    for seed in seeds(&[1], 200) {
+        assert_simulation(&format!(
+            "--seed {seed} --peers 3 --minutes {} --scenario traffic",
+            minutes(0.1, 2.0)
+        ));
+    }
+}
+
+#[test]
+fn requests_end_at_the_times_that_the_manual_promises() {
+    for seed in seeds(&[1], 100) {
+        assert_simulation(&format!("--seed {seed} --scenario promises"));
+    }
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
     if has_listeners {
         let obstacle_to = |peer: &_| {
             let cluster = handles.cluster.as_ref()?;
-            cluster.trunks.as_ref()?.obstacle(&*cluster.link, peer)
+            cluster.trunks.obstacle(&*cluster.link, peer)
         };
         let links: Vec<_> = handles
             .cluster

@@ -1,8 +1,27 @@
 //! Requests to a peer that is in a cluster.
 
+use evenkeel_cluster::carry::{TrunkSettings, Trunks};
+use evenkeel_cluster::link::TrustSource;
+use evenkeel_cluster::wire::TrunkEnd;
+use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{ClusterId, Revision};
 
 use super::*;
+
+/// Returns trunks that nothing dials, so that they have neither a thread nor a port.
+fn unused_trunks() -> Trunks {
+    let settings = TrunkSettings {
+        cluster: "prod".parse().unwrap(),
+        own: TrunkEnd {
+            id: "ams-1".parse().unwrap(),
+            incarnation: 3,
+        },
+        listen: "10.0.0.1:7941".parse().unwrap(),
+        threads: 1,
+    };
+    let trust = TrustSource::Keys(KeyRing::of_loopback(&settings.cluster));
+    Trunks::new(settings, trust)
+}
 
 /// A link with a fixed state, which is all that the API reads.
 #[derive(Debug)]
@@ -102,7 +121,7 @@ pub(crate) fn in_cluster() -> Handles {
     };
     let peers = Arc::new(vec![row("fra-1", PeerState::Alive), row("waw-1", PeerState::Dead)]);
     let cluster = ClusterHandles {
-        trunks: None,
+        trunks: unused_trunks(),
         quic: None,
         name: "prod".parse().unwrap(),
         preset: evenkeel_core::model::Preset::Lan,

@@ -26,4 +26,6 @@ mod trunks;
 mod window_budget;
 
 pub use part::{TrunkOutcome, TrunkRequest, trunks_child};
+#[doc(hidden)]
+pub use port::SimulatedUdp;
 pub use trunks::{TrunkSettings, Trunks};

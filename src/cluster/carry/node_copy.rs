@@ -13,10 +13,8 @@ use std::time::Duration;
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
 use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::probe::ProbeError;
-use evenkeel_core::sys::{self, Rng};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use evenkeel_core::sys::{self, Rng, StreamSocket};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -71,9 +69,8 @@ pub(super) async fn carry(
         }
     };
 
-    // Zero linger resets the connection, so that the node does not mistake the failure for a normal end.
     if has_failed {
-        let _ = node_connection.set_zero_linger();
+        node_connection.abort_on_close();
     }
 }
 
@@ -87,7 +84,7 @@ async fn wait_until_withdrawn(mut rules: watch::Receiver<Vec<CarryRule>>, target
 }
 
 /// Opens a connection to the first address of a node that accepts one, and returns it with that address.
-async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketAddr), CarryError> {
+async fn connect(target: &Target, limit: Duration) -> Result<(StreamSocket, SocketAddr), CarryError> {
     let mut addresses = target.addresses.clone();
     if target.takes_turns {
         let first = Rng::new().below(addresses.len());
@@ -110,7 +107,7 @@ async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketA
 }
 
 /// Opens a connection to one address of a node within `limit`.
-async fn connect_to_address(target: &Target, address: SocketAddr, limit: Duration) -> Result<TcpStream, CarryError> {
+async fn connect_to_address(target: &Target, address: SocketAddr, limit: Duration) -> Result<StreamSocket, CarryError> {
     let Ok(connected) = timeout(limit, sys::connect_to_node(&target.host, address)).await else {
         return Err(CarryError::Unreachable);
     };
@@ -127,7 +124,7 @@ async fn connect_to_address(target: &Target, address: SocketAddr, limit: Duratio
     if target.live.is_address_stale() {
         return Err(CarryError::NotCarried);
     }
-    sys::tune_connection(&stream);
+    stream.tune();
     Ok(stream)
 }
 
@@ -141,11 +138,11 @@ enum DownloadEnd {
 
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
 async fn copy_both_ways(
-    node: &mut TcpStream,
+    node: &mut StreamSocket,
     from_entry: &mut StreamReader,
     to_entry: &mut StreamWriter,
 ) -> Result<(), Failed> {
-    let (mut from_node, mut to_node) = node.split();
+    let (mut from_node, mut to_node) = split(node);
     // The kernel reports a reset by the node only once: if a write gets the error, the next read sees a normal end.
     // So the upload tells the download about a failed write.
     let has_write_failed = AtomicBool::new(false);
@@ -171,7 +168,7 @@ async fn copy_both_ways(
 /// Copies the data of the entry to the node. Fails only if reading fails; a failed write sets `has_write_failed`.
 async fn copy_to_node(
     from_entry: &mut StreamReader,
-    to_node: &mut WriteHalf<'_>,
+    to_node: &mut (impl AsyncWrite + Unpin),
     has_write_failed: &AtomicBool,
 ) -> Result<(), Failed> {
     match copy(from_entry, to_node).await {
@@ -192,7 +189,7 @@ async fn copy_to_node(
 
 /// Copies the data of the node to the entry, until the node ends it normally or the entry stops reading.
 async fn copy_to_entry(
-    from_node: &mut ReadHalf<'_>,
+    from_node: &mut (impl AsyncRead + Unpin),
     to_entry: &mut StreamWriter,
     has_write_failed: &AtomicBool,
 ) -> DownloadEnd {

@@ -14,12 +14,30 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use evenkeel_core::sys;
+use evenkeel_core::sys::simulation::simulated;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Connection, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, UdpPoller};
 use socket2::{Socket, Type};
 
 /// Size of the socket buffers, which the kernel limits to `net.core.rmem_max` and `net.core.wmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+
+/// Opens the UDP sockets of a simulated machine. The fake is an `Arc<dyn SimulatedUdp>`.
+pub trait SimulatedUdp: Send + Sync {
+    /// Binds a socket, in the place of an earlier one at that address.
+    fn bind(&self, address: SocketAddr) -> Arc<dyn AsyncUdpSocket>;
+}
+
+/// Opens an endpoint in memory; `None`: the peer is real.
+fn simulated_endpoint(address: SocketAddr, server: Option<&ServerConfig>) -> Option<io::Result<Endpoint>> {
+    let socket = simulated::<Arc<dyn SimulatedUdp>>()?.bind(address);
+    Some(Endpoint::new_with_abstract_socket(
+        EndpointConfig::default(),
+        server.cloned(),
+        socket,
+        Arc::new(TokioRuntime),
+    ))
+}
 
 /// Binds a socket. With `is_shared`, it can have the port of other such sockets.
 fn bind(address: SocketAddr, is_shared: bool) -> io::Result<Socket> {
@@ -32,7 +50,12 @@ fn bind(address: SocketAddr, is_shared: bool) -> io::Result<Socket> {
 
 /// Opens the endpoint from which one trunk is dialed.
 pub(super) fn dialing_endpoint(ip: IpAddr) -> io::Result<Endpoint> {
-    let socket = bind(SocketAddr::new(ip, 0), false)?;
+    let address = SocketAddr::new(ip, 0);
+    if let Some(endpoint) = simulated_endpoint(address, None) {
+        return endpoint;
+    }
+
+    let socket = bind(address, false)?;
     Endpoint::new(EndpointConfig::default(), None, socket.into(), Arc::new(TokioRuntime))
 }
 
@@ -41,13 +64,21 @@ pub(super) fn dialing_endpoint(ip: IpAddr) -> io::Result<Endpoint> {
 pub(super) struct Port {
     pub(super) endpoint: Endpoint,
     pub(super) address: SocketAddr,
-    /// A copy of the socket of the endpoint.
-    socket: Socket,
+    /// A copy of the socket of the endpoint; `None` in a simulation.
+    socket: Option<Socket>,
 }
 
 impl Port {
     /// Opens the port beside the sockets that earlier processes have kept. No other program can open it afterwards.
     pub(super) fn open(address: SocketAddr, server: ServerConfig) -> io::Result<Self> {
+        if let Some(endpoint) = simulated_endpoint(address, Some(&server)) {
+            return Ok(Self {
+                endpoint: endpoint?,
+                address,
+                socket: None,
+            });
+        }
+
         let socket = bind(address, address.port() != 0)?;
         socket.set_reuse_address(false)?;
         let copy = socket.try_clone()?.into();
@@ -55,14 +86,16 @@ impl Port {
         Ok(Self {
             address: endpoint.local_addr()?,
             endpoint,
-            socket,
+            socket: Some(socket),
         })
     }
 
     /// Leaves the port to the next process, except for the packets of these connections.
     pub(super) fn hand_over(self, connections: &[Connection]) -> io::Result<()> {
         self.endpoint.set_server_config(None);
-        self.socket.set_reuse_address(true)?;
+        if let Some(socket) = &self.socket {
+            socket.set_reuse_address(true)?;
+        }
 
         let mut sockets = Vec::new();
         for connection in connections {

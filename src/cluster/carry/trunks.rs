@@ -10,6 +10,7 @@ use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
 use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId};
 use evenkeel_core::peer_trunk::{PeerTrunk, TrunkObstacle, TrunkStatus};
 use evenkeel_core::sys;
+use evenkeel_core::sys::simulation::is_simulated;
 use evenkeel_core::telemetry::events::EventLog;
 use quinn::{Endpoint, Side};
 use tokio::runtime::{Builder, Runtime};
@@ -79,12 +80,20 @@ enum TrunksPhase {
 
 #[derive(Debug)]
 struct Threads {
+    /// `None`: a simulation runs the trunks on its own thread.
     runtime: Option<Runtime>,
     port: Option<Port>,
 }
 
 impl Threads {
     fn start(count: usize) -> io::Result<Self> {
+        if is_simulated() {
+            return Ok(Self {
+                runtime: None,
+                port: None,
+            });
+        }
+
         let runtime = Builder::new_multi_thread()
             .worker_threads(count)
             .thread_name("traffic")
@@ -103,6 +112,9 @@ impl Drop for Threads {
         // A runtime must not be dropped inside another one.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
+        } else if let Some(port) = &self.port {
+            // In a simulation, the task that accepts trunks does not end with a runtime.
+            port.endpoint.close(0_u32.into(), b"");
         }
     }
 }

@@ -4,26 +4,35 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use evenkeel_core::model::{Check, CheckTarget, Health};
-use evenkeel_core::probe::{ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
+use evenkeel_core::probe::{ProbeError, ProbeReport, ProbeSuccess};
 use evenkeel_core::sys;
 
 use super::node_checker::NodeChecker;
 use super::vote::{CheckFailure, Finding};
 
-/// Runs health checks, either of real nodes or of simulated ones.
+/// Runs health checks.
 #[derive(Clone, Debug)]
 pub enum CheckBackend {
     /// Checks real nodes.
     Nodes(NodeChecker),
-    /// Checks simulated nodes; everything else is production code.
-    World(Arc<dyn SimulatedNodes>),
+    /// Gives the results that a test has prepared.
+    #[cfg(test)]
+    Prepared(Arc<dyn PreparedChecks>),
+}
+
+/// The results of checks in a test without sockets.
+#[cfg(test)]
+pub trait PreparedChecks: std::fmt::Debug + Send + Sync {
+    /// Returns the result for one address.
+    fn report(&self, target: &CheckTarget) -> ProbeReport;
 }
 
 impl CheckBackend {
     pub(super) async fn run_check(&self, target: &CheckTarget, check: &Check) -> ProbeReport {
         match self {
             Self::Nodes(checker) => checker.run_check(target, check).await,
-            Self::World(world) => world.ask(target, check).await,
+            #[cfg(test)]
+            Self::Prepared(checks) => checks.report(target),
         }
     }
 }

@@ -11,7 +11,6 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -20,7 +19,7 @@ use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::ProbeMeasurements;
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
 use crate::model::{CheckTarget, ConnectionInfo, ProxyVersion};
-use crate::sys;
+use crate::sys::{self, StreamSocket};
 use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 
 /// Error message for a response that exceeds [`CHECK_ANSWER_BYTES_MAX`].
@@ -34,8 +33,8 @@ pub(super) struct ProbeConnection {
 }
 
 enum ProbeStream {
-    Tcp(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tcp(StreamSocket),
+    Tls(Box<TlsStream<StreamSocket>>),
 }
 
 impl ProbeConnection {
@@ -98,8 +97,10 @@ pub(super) async fn open(
     .await?;
     let connected_at = sys::now();
     measurements.connect = Some(connected_at - began);
-    // This saves only a few milliseconds, so an error does not matter.
-    let _ = tcp.set_nodelay(true);
+    if let Some(socket) = tcp.kernel() {
+        // This saves only a few milliseconds, so an error does not matter.
+        let _ = socket.set_nodelay(true);
+    }
 
     if let Some(version) = target.proxy_protocol {
         send_proxy_header(&mut tcp, version, target.address).await?;
@@ -121,7 +122,7 @@ pub(super) async fn open(
 }
 
 /// Sends a header of the PROXY protocol that names this peer as the client.
-async fn send_proxy_header(tcp: &mut TcpStream, version: ProxyVersion, node: SocketAddr) -> Result<(), ProbeError> {
+async fn send_proxy_header(tcp: &mut StreamSocket, version: ProxyVersion, node: SocketAddr) -> Result<(), ProbeError> {
     // Not every server accepts a header without addresses, so they are sent if they exist. A Unix socket has none.
     let addresses = tcp.local_addr().ok().map(|local| ConnectionInfo::new(local, node));
     // The write needs no deadline: the header is the first data on this connection, so the kernel has room for it.
@@ -131,11 +132,11 @@ async fn send_proxy_header(tcp: &mut TcpStream, version: ProxyVersion, node: Soc
 
 /// Runs a full TLS handshake with the node, and returns the encrypted connection.
 async fn start_tls(
-    mut tcp: TcpStream,
+    mut tcp: StreamSocket,
     config: &ClientConfig,
     name: ServerName<'static>,
     inner_protocol: InnerProtocol,
-) -> Result<TlsStream<TcpStream>, ProbeError> {
+) -> Result<TlsStream<StreamSocket>, ProbeError> {
     // Each check must verify the node's current certificate, which a resumed session would neither send nor verify.
     let mut config = config.clone();
     config.resumption = Resumption::disabled();
@@ -175,7 +176,7 @@ fn lacks_ipv6_source(address: SocketAddr) -> bool {
     connected.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
-async fn request_postgres_tls(tcp: &mut TcpStream) -> Result<(), ProbeError> {
+async fn request_postgres_tls(tcp: &mut StreamSocket) -> Result<(), ProbeError> {
     let broken = |error: io::Error| ProbeError::from_io(&error, ProbePhase::Tls);
     tcp.write_all(&POSTGRES_TLS_REQUEST).await.map_err(broken)?;
     match tcp.read_u8().await.map_err(broken)? {

@@ -15,17 +15,14 @@ mod ping;
 mod postgres;
 mod report;
 mod reported_health;
-mod simulation;
 mod tcp;
 mod tls;
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Instant;
 
 pub use error::{ProbeError, ProbePhase};
 pub use report::{ProbeReport, ProbeSuccess};
-pub use simulation::{CheckFuture, SimulatedNodes};
 
 use self::report::ProbeMeasurements;
 use crate::model::{Check, CheckKind, CheckTarget, TcpCheck, Transport};
@@ -40,10 +37,6 @@ type CheckOutcome = (Result<ProbeSuccess, ProbeError>, Instant);
 ///
 /// Dropping the future closes the connection.
 pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> ProbeReport {
-    if let Some(nodes) = sys::simulation::simulated::<Arc<dyn SimulatedNodes>>() {
-        return nodes.ask(target, check).await;
-    }
-
     let began = sys::now();
     let deadline = began + check.timeout;
     let mut measured = ProbeMeasurements::default();

@@ -35,6 +35,8 @@ mod shared_sockets;
 #[doc(hidden)]
 pub mod simulation;
 mod source_address;
+mod stream_listener;
+mod stream_socket;
 mod suspend;
 mod task;
 mod text_file;
@@ -72,6 +74,8 @@ pub use service_manager::ServiceManager;
 pub use setting_path::{PathPurpose, SettingPath};
 pub use shared_sockets::SharedSockets;
 pub use source_address::{outgoing_address, source_address};
+pub use stream_listener::{StreamAcceptor, StreamListener};
+pub use stream_socket::StreamSocket;
 pub use suspend::suspended_time;
 #[doc(hidden)]
 pub use task::spawn;

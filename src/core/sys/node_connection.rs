@@ -16,7 +16,10 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::sleep;
 
-use super::simulation::{ClosedPorts, simulated};
+use super::simulation::is_simulated;
+#[cfg(feature = "simulation")]
+use super::simulation::{SimulatedTcp, simulated};
+use super::stream_socket::StreamSocket;
 use crate::model::Host;
 
 /// Names of sockets that control containers, and so the whole machine.
@@ -103,14 +106,15 @@ fn socket_for_node(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
 }
 
 /// Opens a connection to a node. `address` does not matter if the host is a Unix socket. Has no time limit of its own.
-pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
-    if simulated::<ClosedPorts>().is_some() {
-        return Err(rustix::io::Errno::CONNREFUSED.into());
+pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<StreamSocket> {
+    #[cfg(feature = "simulation")]
+    if let Some(tcp) = simulated::<Arc<dyn SimulatedTcp>>() {
+        return tcp.connect(address).await.map(StreamSocket::Memory);
     }
 
     let Some(path) = host.socket_path() else {
         let (socket, address) = socket_for_node(address)?;
-        return socket.connect(address).await;
+        return socket.connect(address).await.map(StreamSocket::Kernel);
     };
     let rules = RULES
         .read()
@@ -118,8 +122,7 @@ pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<Tcp
         .clone()
         .unwrap_or_default();
     let stream = rules.connect(path).await?;
-    // The functions of this type that proxies need work with every stream socket.
-    TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
+    TcpStream::from_std(OwnedFd::from(stream.into_std()?).into()).map(StreamSocket::Kernel)
 }
 
 /// Sets the options of a connection that carries traffic, to a node or from a client: heads and small bodies leave
@@ -133,14 +136,14 @@ pub fn tune_connection(socket: &impl AsFd) {
 
 /// Opens a connection to a node like [`connect_to_node`], for a caller that sends data or closes it at once. The last
 /// packet of the handshake waits for that one, which saves both machines a packet and a wakeup.
-pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
-    if host.socket_path().is_some() {
+pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::Result<StreamSocket> {
+    if host.socket_path().is_some() || is_simulated() {
         return Box::pin(connect_to_node(host, address)).await;
     }
     let (socket, address) = socket_for_node(address)?;
     // Best effort: this only saves time.
     let _ = SockRef::from(&socket).set_tcp_quickack(false);
-    socket.connect(address).await
+    socket.connect(address).await.map(StreamSocket::Kernel)
 }
 
 /// Tests whether a port accepts connections, without the program behind it getting one. Has no time limit of its own.
@@ -148,13 +151,7 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
 /// A reset takes the place of the last packet of the handshake. Programs count connections that end before a login:
 /// MySQL and MariaDB refuse all clients of an address after 100 of them.
 pub async fn test_port(host: &Host, address: SocketAddr) -> io::Result<()> {
-    if simulated::<ClosedPorts>().is_some() {
-        return Err(rustix::io::Errno::CONNREFUSED.into());
-    }
-
-    let stream = connect_with_delayed_ack(host, address).await?;
-    // If this fails, the port is still open, and the connection ends in the usual way.
-    let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
+    connect_with_delayed_ack(host, address).await?.abort_on_close();
     Ok(())
 }
 

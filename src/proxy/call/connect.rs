@@ -146,10 +146,12 @@ async fn open(
         match connected {
             Ok(_) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(stream) => {
-                sys::tune_connection(&stream);
-                if matches!(protocol, InnerProtocol::Http2) {
+                stream.tune();
+                if matches!(protocol, InnerProtocol::Http2)
+                    && let Some(socket) = stream.kernel()
+                {
                     // Best effort: a Unix socket has no such option.
-                    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
+                    let _ = SockRef::from(socket).set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
                 }
 
                 let addresses = stream

@@ -5,10 +5,10 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::sys::StreamSocket;
 use evenkeel_core::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
 use rustls::Connection;
 use rustls::server::{Accepted, Acceptor};
-use tokio::net::TcpStream;
 use tokio::time::{timeout, timeout_at};
 
 use super::handshake_failure::{HandshakeError, record_failed_handshake};
@@ -112,7 +112,7 @@ async fn perform_handshake(
 }
 
 /// Gives the ClientHello in the first bytes of a connection to rustls. Also returns the bytes after it.
-fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> Result<(Accepted, Vec<u8>), HandshakeError> {
+fn accept_client_hello(mut bytes: &[u8], tcp: &StreamSocket) -> Result<(Accepted, Vec<u8>), HandshakeError> {
     if bytes.is_empty() {
         return Err(HandshakeError::Empty);
     }
@@ -130,7 +130,7 @@ fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> Result<(Accepted, V
 }
 
 /// Sends a TLS alert to a client, as far as the kernel accepts it immediately, and converts the error.
-fn send_alert(tcp: &TcpStream, error: rustls::Error, mut alert: rustls::server::AcceptedAlert) -> io::Error {
+fn send_alert(tcp: &StreamSocket, error: rustls::Error, mut alert: rustls::server::AcceptedAlert) -> io::Error {
     let mut bytes = Vec::new();
     if alert.write_all(&mut bytes).is_ok() && !bytes.is_empty() {
         let _ = tcp.try_write(&bytes);

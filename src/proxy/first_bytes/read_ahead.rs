@@ -57,6 +57,7 @@ mod tests {
     use std::io::Write;
     use std::net::TcpListener;
 
+    use evenkeel_core::sys::StreamSocket;
     use tokio::net::TcpStream;
 
     use super::*;
@@ -68,7 +69,9 @@ mod tests {
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        let mut from = BufferedStream::new(Stream::Plain(TcpStream::from_std(stream).unwrap()));
+        let mut from = BufferedStream::new(Stream::Plain(StreamSocket::Kernel(
+            TcpStream::from_std(stream).unwrap(),
+        )));
         client.write_all(&[b'x'; LENGTH]).unwrap();
         let (mut timer, buffers) = (DeadlineTimer::new(sys::now()), BufferPool::default());
         let is_whole = |bytes: &[u8]| (bytes.len() == LENGTH).then_some(());

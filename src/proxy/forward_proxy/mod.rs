@@ -274,7 +274,7 @@ async fn connect(worker: &Worker, to: &NodeAddress, allowed: &[Cidr]) -> Result<
         .await
         .map_err(|_| ProxyError::UNREACHABLE)?;
     let _ = stream.set_nodelay(true);
-    Ok(Outbound::new(Stream::Plain(stream)))
+    Ok(Outbound::new(Stream::Plain(sys::StreamSocket::Kernel(stream))))
 }
 
 fn may_reach(ip: IpAddr, allowed: &[Cidr], is_peer: impl Fn(IpAddr) -> bool) -> bool {

@@ -14,16 +14,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use evenkeel_core::model::{FolderName, ListenerName, PoolName};
-use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::sys::{self, SharedSockets, StreamListener};
 use evenkeel_core::view::View;
-use socket2::{SockRef, Type};
+use socket2::SockRef;
 
 use super::access_log::{self, AccessLog, LogOpenError, LogWriter};
 use super::listener_counters::{FailureCounts, ListenerCounts};
 use super::settings::{ListenerSettings, Protocol, StaticFolder};
 
-/// Maximum number of established connections that wait in the kernel to be accepted.
-const BACKLOG: i32 = 4_096;
 /// Maximum number of earlier pools of a listener that are remembered while the catalog does not contain its newest one.
 const PREVIOUS_POOLS_MAX: usize = 8;
 
@@ -96,7 +94,7 @@ pub type Listeners = Arc<[Arc<OpenListener>]>;
 enum ListenerSockets {
     /// The sockets of the listener by worker: one, or several after a restart with fewer workers. None: the worker has
     /// failed, or the peer accepts no connections yet; the kernel uses the others meanwhile.
-    Open(Vec<Vec<TcpListener>>),
+    Open(Vec<Vec<StreamListener>>),
     /// The peer accepts no more connections.
     Closed,
 }
@@ -198,7 +196,7 @@ impl OpenListener {
     }
 
     /// Returns the sockets of one worker, and binds one if it has none. Once the listener is closed, there are none.
-    pub(crate) fn get_or_bind_sockets(&self, worker: usize) -> io::Result<Vec<TcpListener>> {
+    pub(crate) fn get_or_bind_sockets(&self, worker: usize) -> io::Result<Vec<StreamListener>> {
         let mut sockets = self.lock_sockets();
         let ListenerSockets::Open(sockets) = &mut *sockets else {
             return Ok(Vec::new());
@@ -208,16 +206,16 @@ impl OpenListener {
         };
 
         if sockets.is_empty() {
-            sockets.push(open_listening_socket(self.address)?);
+            sockets.push(StreamListener::open(self.address)?);
         }
-        sockets.iter().map(TcpListener::try_clone).collect()
+        sockets.iter().map(StreamListener::try_clone).collect()
     }
 
     /// Opens the sockets of all workers that have none, so that clients can connect.
     pub fn open_sockets(&self) -> io::Result<()> {
         if let ListenerSockets::Open(sockets) = &mut *self.lock_sockets() {
             for sockets in sockets.iter_mut().filter(|sockets| sockets.is_empty()) {
-                sockets.push(open_listening_socket(self.address)?);
+                sockets.push(StreamListener::open(self.address)?);
             }
         }
         Ok(())
@@ -228,7 +226,7 @@ impl OpenListener {
         let ListenerSockets::Open(sockets) = &*self.lock_sockets() else {
             return Ok(());
         };
-        for socket in sockets.iter().flatten() {
+        for socket in sockets.iter().flatten().filter_map(StreamListener::kernel) {
             sys::pause_connections(&SockRef::from(socket), addresses)?;
         }
         Ok(())
@@ -240,10 +238,10 @@ impl OpenListener {
         if let ListenerSockets::Open(sockets) = &mut *self.lock_sockets()
             && let Some(sockets) = sockets.get_mut(worker)
         {
-            for socket in std::mem::take(sockets) {
+            for socket in std::mem::take(sockets).iter().filter_map(StreamListener::kernel) {
                 // Closing it is not enough if systemd has a copy. Without SO_REUSEPORT, all workers have the same
                 // socket.
-                let socket = SockRef::from(&socket);
+                let socket = SockRef::from(socket);
                 if socket.reuse_port().unwrap_or(false) {
                     // This fails only if the socket is not connected, and then there is nothing to do.
                     let _ = socket.shutdown(Shutdown::Both);
@@ -255,7 +253,7 @@ impl OpenListener {
     /// Adds copies of all sockets, for the process that replaces this one.
     pub fn copy_to(&self, copies: &mut SharedSockets) -> io::Result<()> {
         if let ListenerSockets::Open(sockets) = &*self.lock_sockets() {
-            for socket in sockets.iter().flatten() {
+            for socket in sockets.iter().flatten().filter_map(StreamListener::kernel) {
                 copies.add(socket_purpose(&self.listener.name), socket.try_clone()?);
             }
         }
@@ -447,7 +445,7 @@ impl ListenerSettings {
 
         // Without SO_REUSEPORT, the peer's own sockets at another address would count as a conflict.
         let is_own_port = own_addresses.iter().any(|own| own.port() == self.address.port());
-        test_address(self.address, is_own_port).map_err(|error| BindError::Socket {
+        StreamListener::test_address(self.address, is_own_port).map_err(|error| BindError::Socket {
             name: self.name.to_string(),
             address: self.address,
             error,
@@ -499,21 +497,21 @@ fn bind_listener(
 
 /// Distributes inherited sockets over the workers. A worker without one binds its own when it begins to accept
 /// connections. Until then, the previous process accepts them, and knows only its own sockets.
-fn distribute_sockets(inherited: Vec<TcpListener>, workers: usize) -> io::Result<Vec<Vec<TcpListener>>> {
-    let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
+fn distribute_sockets(inherited: Vec<TcpListener>, workers: usize) -> io::Result<Vec<Vec<StreamListener>>> {
+    let mut by_worker: Vec<Vec<StreamListener>> = (0..workers).map(|_| Vec::new()).collect();
     for (index, socket) in inherited.into_iter().enumerate() {
         socket.set_nonblocking(true)?;
         sys::tune_connection(&socket);
-        by_worker[index % workers].push(socket);
+        by_worker[index % workers].push(StreamListener::Kernel(socket));
     }
 
     // A socket that systemd has bound itself may keep its port for itself. Then all workers accept from it.
-    if let Some(only) = by_worker[0].first()
+    if let Some(only) = by_worker[0].first().and_then(StreamListener::kernel)
         && !SockRef::from(only).reuse_port()?
     {
         let copies: io::Result<Vec<TcpListener>> = (1..workers).map(|_| only.try_clone()).collect();
         for (sockets, copy) in by_worker.iter_mut().skip(1).zip(copies?) {
-            sockets.push(copy);
+            sockets.push(StreamListener::Kernel(copy));
         }
     }
     Ok(by_worker)
@@ -524,40 +522,27 @@ fn bind_sockets(
     mut address: SocketAddr,
     workers: usize,
     ports: &UsedPorts,
-) -> io::Result<(SocketAddr, Vec<Vec<TcpListener>>)> {
+) -> io::Result<(SocketAddr, Vec<Vec<StreamListener>>)> {
     if ports.served.contains(&address.port()) {
         // The peer that is being replaced still serves this port. A socket with a more specific address would take its
         // clients before the new workers accept any. So only test the address now; each worker binds its socket later.
-        test_address(address, true)?;
+        StreamListener::test_address(address, true)?;
         return Ok((address, (0..workers).map(|_| Vec::new()).collect()));
     }
 
     // The workers' sockets use SO_REUSEPORT, so they could share the port with another process unnoticed. A test bind
     // without that option detects the conflict. It is skipped for ports that this peer itself uses at another address.
     if address.port() != 0 && !ports.own.contains(&address.port()) {
-        test_address(address, false)?;
+        StreamListener::test_address(address, false)?;
     }
 
     let mut sockets = Vec::with_capacity(workers);
     for _ in 0..workers {
-        let bound = open_listening_socket(address)?;
+        let bound = StreamListener::open(address)?;
         address = bound.local_addr()?;
         sockets.push(vec![bound]);
     }
     Ok((address, sockets))
-}
-
-/// Binds a socket and closes it at once. It never listens, so it gets no connection.
-fn test_address(address: SocketAddr, shares_port: bool) -> io::Result<()> {
-    sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(shares_port)).map(drop)
-}
-
-/// Opens a socket that shares its port with the sockets of the other workers.
-fn open_listening_socket(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
-    sys::tune_connection(&socket);
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
 }
 
 #[cfg(test)]

@@ -246,7 +246,10 @@ fn connect(address: SocketAddr, listeners: [&OpenListener; 2]) -> usize {
         let ListenerSockets::Open(sockets) = &*sockets else {
             panic!("the listener is open")
         };
-        sockets.iter().flatten().any(|socket| socket.accept().is_ok())
+        sockets
+            .iter()
+            .flatten()
+            .any(|socket| socket.kernel().unwrap().accept().is_ok())
     };
     let began = sys::now();
     loop {
@@ -279,7 +282,8 @@ fn connections_get_their_options_from_new_and_inherited_sockets() {
         .unwrap()
         .remove(0)
         .remove(0);
-    for socket in [open_listening_socket(free_address()).unwrap(), inherited] {
+    for socket in [StreamListener::open(free_address()).unwrap(), inherited] {
+        let socket = socket.kernel().unwrap();
         let client = TcpStream::connect(socket.local_addr().unwrap()).unwrap();
         sys::tune_connection(&client);
         socket.set_nonblocking(false).unwrap();

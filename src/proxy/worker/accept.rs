@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use evenkeel_core::model::ConnectionInfo;
 use evenkeel_core::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit};
-use evenkeel_core::sys;
-use tokio::net::{TcpListener, TcpStream};
+use evenkeel_core::sys::{self, StreamAcceptor, StreamSocket};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
@@ -73,7 +72,7 @@ impl WorkerListeners {
             }
 
             for socket in listener.get_or_bind_sockets(self.index)? {
-                let socket = TcpListener::from_std(socket)?;
+                let socket = socket.into_acceptor()?;
                 let acceptor = Rc::new(WorkerListener {
                     listener: RefCell::new(Arc::clone(listener)),
                     closed: Notify::new(),
@@ -137,7 +136,7 @@ impl WorkerListeners {
 }
 
 /// Accepts and serves connections from one socket until its listener is closed.
-async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, socket: TcpListener) {
+async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, socket: StreamAcceptor) {
     let mut closed = pin!(acceptor.closed.notified());
     loop {
         let accepted = tokio::select! {
@@ -157,19 +156,8 @@ async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, so
         }
     }
 
-    serve_backlog(&worker, &acceptor, socket);
-}
-
-/// Serves the connections that wait in the kernel, because their clients are already connected. Then drops the socket.
-fn serve_backlog(worker: &Rc<Worker>, acceptor: &WorkerListener, socket: TcpListener) {
-    let Ok(socket) = socket.into_std() else { return };
-    while let Ok((stream, client)) = socket.accept() {
-        if stream.set_nonblocking(true).is_ok()
-            && let Ok(stream) = TcpStream::from_std(stream)
-        {
-            serve_connection(worker, &acceptor.listener.borrow(), stream, client);
-        }
-    }
+    // The clients that wait in the kernel are already connected.
+    socket.accept_backlog(|stream, client| serve_connection(&worker, &acceptor.listener.borrow(), stream, client));
 }
 
 /// Returns true if the error concerns the accepted connection and not the listener (accept(2)).
@@ -207,7 +195,7 @@ impl Drop for CountedConnection {
 }
 
 /// Counts an accepted connection and starts the task that serves it. Closes it instead if a limit is reached.
-fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: TcpStream, client: SocketAddr) {
+fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: StreamSocket, client: SocketAddr) {
     increment(&listener.counts.connections_total);
     let open_before = listener.counts.connections_open.fetch_add(1, Relaxed);
     worker.connections.set(worker.connections.get() + 1);

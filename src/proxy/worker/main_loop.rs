@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::sys;
 use evenkeel_core::view::View;
-use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until};
@@ -26,15 +25,11 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which a worker that shuts down checks whether its old connections have ended.
 const RELIEF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs worker number `index` until the peer ends. Blocks the calling thread.
+/// Runs worker number `index` until the peer ends. The caller then has to drop the tasks that the worker has spawned.
 ///
 /// `actor_ended` completes when the actor that supervises the worker is gone. That stops the worker while the peer
 /// starts or serves. During a handover or shutdown, the worker goes on without its actor to finish its requests.
-pub(crate) fn run(index: usize, shared: WorkerContext, actor_ended: oneshot::Receiver<()>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build_local(LocalOptions::default())?;
-
+pub(crate) async fn run(index: usize, shared: WorkerContext, actor_ended: oneshot::Receiver<()>) -> io::Result<()> {
     let phase = shared.phase.clone();
     let stopped_with_actor = async {
         let _ = actor_ended.await;
@@ -46,16 +41,10 @@ pub(crate) fn run(index: usize, shared: WorkerContext, actor_ended: oneshot::Rec
             std::future::pending::<()>().await;
         }
     };
-    let result = runtime.block_on(async {
-        tokio::select! {
-            result = serve(index, shared) => result,
-            () = stopped_with_actor => Ok(()),
-        }
-    });
-
-    // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
-    runtime.shutdown_background();
-    result
+    tokio::select! {
+        result = serve(index, shared) => result,
+        () = stopped_with_actor => Ok(()),
+    }
 }
 
 /// Opens and closes the worker's listeners as the traffic phase and the settings change. Returns when the worker has

@@ -28,7 +28,7 @@ use super::faults::FaultInjector;
 use super::peers::Peers;
 use super::process::Process;
 use super::scenario::Plan;
-use super::setup::{Setup, peer_id, pool_with_nodes};
+use super::setup::{HTTP_PORT, Setup, peer_id, pool_with_nodes};
 use super::trace::Trace;
 use super::{Violation, authority, choose, nodes, random_time};
 
@@ -170,7 +170,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<catalog::Plans>::default(),
         Box::<texts::AppliedTexts>::default(),
         Box::<tokens::Tokens>::default(),
-        Box::<purges::Purges>::default(),
+        Box::new(purges::Purges::new(&mut world)),
         Box::<bound_names::BoundNames>::default(),
     ];
     (0..plan.peers).for_each(|peer| world.peers.start(peer));
@@ -359,6 +359,7 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         nodes::address(FIRST_SERVER),
         authority::URL,
     );
+    let cached_host = purges::HOST;
     let common = format!(
         r#"{web}{servers}
         [[pool]]
@@ -381,6 +382,12 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         when = {{ host = "limited.test" }}
         then = {{ rate_limit = {{ rate = "60/s", burst = 60, per = "route", count = "cluster" }} }}
 
+        [[route]]
+        name = "cached"
+        priority = 2
+        when = {{ host = "{cached_host}" }}
+        then = {{ pool = "web", cache = true }}
+
         [[list]]
         name = "blocked"
         file = LIST_FILE
@@ -394,16 +401,18 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         names = ["shop.test"]
         "#
     );
-    let serving = r#"
+    let serving = format!(
+        r#"
         [[listener]]
         name = "http"
-        listen = "0.0.0.0:0"
+        listen = "0.0.0.0:{HTTP_PORT}"
         pool = "web"
 
         [[address]]
         address = "10.2.0.1/24"
-        "#;
-    let (cluster, serving) = (format!("electors = {electors:?}"), serving.to_owned());
+        "#
+    );
+    let cluster = format!("electors = {electors:?}");
     Setup {
         peers,
         cluster,

@@ -1,30 +1,65 @@
-//! Editors change pages and purge them at random peers, while clients fill the caches with slow fetches. A peer that
-//! has confirmed a purge never has the old page again, and the others drop it once they hear of any such peer.
+//! Editors change pages and purge them at random peers, while readers fill the caches with slow fetches. A peer that
+//! has confirmed a purge never serves the old page again, and the others drop it once they hear of any such peer.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel_proxy::SimulatedFetch;
+use bytes::Bytes;
+use evenkeel::sys::Rng;
+use http::{Request, Response, StatusCode};
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{Subject, World};
-use crate::simulation::process::{PendingResponse, Process};
-use crate::simulation::setup::peer_id;
-use crate::simulation::{choose, random_time};
+use super::{Phase, Subject, World};
+use crate::simulation::bodies::{MessageBody, whole_body};
+use crate::simulation::clients::{ClientOutcome, ConnectionUse};
+use crate::simulation::node_server::{Application, NodeCapacity, Performed};
+use crate::simulation::process::PendingResponse;
+use crate::simulation::setup::{HTTP_PORT, listener_address, peer_id};
+use crate::simulation::{choose, lock, random_time};
 
-const HOST: &str = "shop.test";
+pub(super) const HOST: &str = "cached.test";
 const PAGES: usize = 4;
 /// Shortest and longest time that a node needs for a page.
 const FETCH_MS: (usize, usize) = (20, 3_000);
+/// Time within which a peer without a fault serves a page that it has stored.
+const HIT_WITHIN: Duration = Duration::from_millis(200);
 
-/// A fetch that has read a version of a page at the node.
-struct RunningFetch {
+/// The application of the nodes. The body of a page is its version.
+#[derive(Debug)]
+struct ProductPages {
+    versions: Mutex<[u64; PAGES]>,
+    rng: Mutex<Rng>,
+}
+
+impl Application for ProductPages {
+    fn perform(&self, _: usize, _: SocketAddr, request: &Request<Bytes>) -> Performed {
+        let page = (0..PAGES)
+            .find(|page| target(*page) == request.uri().path())
+            .expect("the page exists");
+        let version = lock(&self.versions)[page];
+        let response = Response::builder()
+            .header("cache-control", "max-age=86400")
+            .header("cache-tag", format!("product-{page}"))
+            .body(whole_body(version.to_string().into()));
+        Performed {
+            response: response.expect("the response is valid"),
+            time: Some(random_time(&mut lock(&self.rng), FETCH_MS)),
+        }
+    }
+}
+
+/// A request for a page that has no response yet.
+struct PageRead {
     peer: usize,
     page: usize,
-    version: u64,
-    ends: Duration,
-    /// It belongs to the cache of one process, so it changes nothing after a restart.
-    fetch: SimulatedFetch,
+    began: Duration,
+    /// The version that the peer had confirmed by then.
+    confirmed: u64,
+    outcome: oneshot::Receiver<ClientOutcome>,
 }
 
 /// The purge of the versions of a page before this one.
@@ -39,58 +74,107 @@ struct SentPurge {
     peer: usize,
 }
 
-#[derive(Default)]
 pub(super) struct Purges {
-    versions: [u64; PAGES],
-    fetches: Vec<RunningFetch>,
+    pages: Arc<ProductPages>,
+    reads: Vec<PageRead>,
     purges: Vec<SentPurge>,
+    /// For each peer and page, the version that the peer may have stored. It has no entry if it has stored none.
+    stored: BTreeMap<(usize, usize), u64>,
+    served_pages: usize,
 }
 
 fn target(page: usize) -> String {
     format!("/products/{page}/details")
 }
 
-fn stored_version(process: &Process, page: usize) -> Option<u64> {
-    let body = process.enter(|parts| parts.cache.read_simulated(HOST, &target(page)))?;
-    Some(u64::from_be_bytes(body.try_into().expect("the body is a version")))
-}
-
-impl SentPurge {
-    fn check_at(&self, peer: usize, process: &Process) -> Result<(), String> {
-        match stored_version(process, self.page) {
-            Some(stored) if stored < self.version => Err(format!(
-                "p{peer:02} has version {stored} of page {} after the purge for version {}",
-                self.page, self.version
-            )),
-            _ => Ok(()),
-        }
-    }
+fn page_request(page: usize) -> Request<MessageBody> {
+    let request = Request::get(format!("http://{HOST}{}", target(page)));
+    request.body(whole_body(Bytes::new())).expect("the request is valid")
 }
 
 impl Purges {
-    fn begin_fetch(&mut self, world: &mut World<'_>, peer: usize) {
-        let page = world.rng.below(PAGES);
-        let ends = world.peers.elapsed() + random_time(&mut world.rng, FETCH_MS);
-        let process = world.peers.process(peer);
-        let begin = |process: &Process| process.enter(|parts| parts.cache.begin_simulated_fetch(HOST, &target(page)));
-
-        if let Some(fetch) = process.and_then(begin) {
-            self.fetches.push(RunningFetch {
-                peer,
-                page,
-                version: self.versions[page],
-                ends,
-                fetch,
-            });
+    pub(super) fn new(world: &mut World<'_>) -> Self {
+        let pages = Arc::new(ProductPages {
+            versions: Mutex::default(),
+            rng: Mutex::new(Rng::from_seed(world.rng.bits())),
+        });
+        world
+            .peers
+            .nodes()
+            .deploy(Arc::<ProductPages>::clone(&pages), |_| NodeCapacity::default());
+        Self {
+            pages,
+            reads: Vec::new(),
+            purges: Vec::new(),
+            stored: BTreeMap::new(),
+            served_pages: 0,
         }
     }
 
-    fn finish_fetches(&mut self, world: &World<'_>) {
-        let now = world.peers.elapsed();
-        for running in self.fetches.extract_if(.., |running| running.ends <= now) {
-            if let Some(process) = world.peers.process(running.peer) {
-                let tag = format!("product-{}", running.page);
-                process.enter(|_| running.fetch.finish(&running.version.to_be_bytes(), &tag));
+    fn begin_read(&mut self, world: &World<'_>, peer: usize, page: usize) {
+        let confirmed = self
+            .purges
+            .iter()
+            .filter(|purge| purge.page == page && purge.confirmed_by.contains(&peer));
+        let to = listener_address(peer, HTTP_PORT);
+        self.reads.push(PageRead {
+            peer,
+            page,
+            began: world.peers.elapsed(),
+            confirmed: confirmed.map(|purge| purge.version).max().unwrap_or(0),
+            outcome: world.peers.clients.send(to, ConnectionUse::Once, page_request(page)),
+        });
+    }
+
+    fn finish_reads(&mut self, world: &World<'_>) -> Result<(), String> {
+        for mut read in std::mem::take(&mut self.reads) {
+            let Ok(outcome) = read.outcome.try_recv() else {
+                self.reads.push(read);
+                continue;
+            };
+            let PageRead {
+                peer, page, confirmed, ..
+            } = read;
+            let response = outcome
+                .response
+                .ok()
+                .filter(|response| response.status() == StatusCode::OK);
+            let Some(response) = response else {
+                // During the faults, the request may not have reached the cache.
+                if world.phase != Phase::Faults && outcome.took < HIT_WITHIN {
+                    self.stored.remove(&(peer, page));
+                }
+                continue;
+            };
+
+            let version: u64 = String::from_utf8_lossy(response.body())
+                .parse()
+                .expect("the body is a version");
+            if version < confirmed {
+                return Err(format!(
+                    "p{peer:02} serves version {version} of page {page} after the purge for version {confirmed}"
+                ));
+            }
+            self.stored.insert((peer, page), version);
+            self.served_pages += 1;
+        }
+        Ok(())
+    }
+
+    /// Asks again for the pages of which a peer has served an old version, until it shows that it has dropped them.
+    fn read_old_pages(&mut self, world: &World<'_>) {
+        let versions = *lock(&self.pages.versions);
+        for ((peer, page), version) in self.stored.clone() {
+            if version == versions[page] || world.peers.responsive(peer).is_none() {
+                continue;
+            }
+
+            let last_read = self.reads.iter().rfind(|read| (read.peer, read.page) == (peer, page));
+            match last_read.map(|read| world.peers.elapsed() - read.began) {
+                None => self.begin_read(world, peer, page),
+                // The peer waits for a node.
+                Some(waited) if waited > HIT_WITHIN => _ = self.stored.remove(&(peer, page)),
+                Some(_) => {}
             }
         }
     }
@@ -107,10 +191,11 @@ impl Purges {
             return;
         };
 
-        self.versions[page] += 1;
+        let mut versions = lock(&self.pages.versions);
+        versions[page] += 1;
         self.purges.push(SentPurge {
             page,
-            version: self.versions[page],
+            version: versions[page],
             began: world.peers.elapsed(),
             response: Some(process.call("POST", "/api/v1/cache/purge", body)),
             confirmed_by: Vec::new(),
@@ -120,6 +205,7 @@ impl Purges {
     }
 
     fn read_responses(&mut self, world: &mut World<'_>) -> Result<(), String> {
+        let mut due_reads = Vec::new();
         for purge in &mut self.purges {
             let Some(mut response) = purge.response.take() else {
                 continue;
@@ -145,6 +231,13 @@ impl Purges {
                 408 | 503.. => Vec::new(),
                 _ => return Err(format!("a purge was refused: {body}")),
             };
+            due_reads.extend(purge.confirmed_by.iter().map(|peer| (*peer, purge.page)));
+        }
+
+        for (peer, page) in due_reads {
+            if !world.is_witness(peer) {
+                self.begin_read(world, peer, page);
+            }
         }
         Ok(())
     }
@@ -159,37 +252,45 @@ impl Subject for Purges {
         if world.is_due(100)
             && let Some(peer) = world.pick_peer()
         {
-            self.begin_fetch(world, peer);
+            let page = world.rng.below(PAGES);
+            self.begin_read(world, peer, page);
         }
         if world.is_due(2_000)
             && let Some(peer) = world.pick_peer()
         {
             self.change_and_purge(world, peer);
         }
-        self.finish_fetches(world);
         self.read_responses(world)?;
-
-        for purge in &self.purges {
-            for &peer in &purge.confirmed_by {
-                if let Some(process) = world.peers.process(peer) {
-                    purge.check_at(peer, process)?;
-                }
-            }
+        self.finish_reads(world)?;
+        if world.phase != Phase::Faults {
+            self.read_old_pages(world);
         }
         Ok(())
     }
 
     fn check(&self, world: &World<'_>) -> Result<(), String> {
-        if !self.fetches.is_empty() || self.purges.iter().any(|purge| purge.response.is_some()) {
-            return Err("a request has no response".to_owned());
+        if self.purges.iter().any(|purge| purge.response.is_some()) {
+            return Err("a purge has no response".to_owned());
+        }
+        if !self.purges.is_empty() && self.served_pages == 0 {
+            return Err("no page was served, so the purges prove nothing".to_owned());
         }
 
         for purge in self.purges.iter().filter(|purge| !purge.confirmed_by.is_empty()) {
             // A purge is lost if all peers that had it have lost their disks, or could not write to them.
             let has_it = |peer: usize| peer == purge.peer && !world.peers.has_started_since(peer, purge.began);
             if world.connected().any(|(peer, _)| has_it(peer)) {
-                for (peer, process) in world.serving() {
-                    purge.check_at(peer, process)?;
+                for (peer, _) in world.serving() {
+                    if self
+                        .stored
+                        .get(&(peer, purge.page))
+                        .is_some_and(|stored| *stored < purge.version)
+                    {
+                        return Err(format!(
+                            "p{peer:02} has page {} from before version {}",
+                            purge.page, purge.version
+                        ));
+                    }
                 }
             }
         }

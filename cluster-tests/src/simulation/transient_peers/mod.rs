@@ -10,6 +10,7 @@ mod program;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel::model::PeerId;
@@ -17,7 +18,7 @@ use evenkeel::sys::Rng;
 
 use self::disruptions::ScheduledFollowUp;
 use self::ledger::{HEARD_WITHIN, ServiceLedger};
-use self::program::{POOLS, SimulatedProgram, connect_to_closed_port};
+use self::program::{POOLS, SimulatedProgram};
 use super::Violation;
 use super::nodes::NodeCondition;
 use super::peers::{Peers, STEP};
@@ -294,6 +295,14 @@ impl<'t> ProgramCluster<'t> {
             self.ledger.record_registration(id, host, now);
         }
 
+        let Poll::Ready(refused_by) = program.poll_refusal(process) else {
+            return Ok(());
+        };
+        if let Some(id) = refused_by {
+            self.ledger.record_refusal(host, &id, now);
+            self.tally.refused_calls += 1;
+        }
+
         let pool = POOLS[self.rng.below(POOLS.len())];
         let Some(node) = program.pick(process, pool) else {
             return Ok(());
@@ -302,16 +311,15 @@ impl<'t> ProgramCluster<'t> {
         self.ledger.check_call(host, id, now)?;
 
         if self.peers.nodes().condition(self.ledger.host_of(id)) == NodeCondition::Refuses {
-            connect_to_closed_port(process, &node);
-            self.ledger.record_refusal(host, id, now);
-            self.tally.refused_calls += 1;
+            program.connect(node);
+            return Ok(());
+        }
+
+        process.enter(|_| node.succeeded());
+        if self.ledger.has_ended(id) {
+            self.tally.late_calls += 1;
         } else {
-            process.enter(|_| node.succeeded());
-            if self.ledger.has_ended(id) {
-                self.tally.late_calls += 1;
-            } else {
-                self.tally.served_calls += 1;
-            }
+            self.tally.served_calls += 1;
         }
 
         // The end of a call reads the clock of its peer.

@@ -1,7 +1,7 @@
 //! A program that uses the library: it registers one service, and picks nodes for its calls.
 
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use evenkeel::model::NodeId;
 use evenkeel::{CallError, Node, Registration};
@@ -13,6 +13,7 @@ use crate::simulation::process::Process;
 pub(super) const POOLS: [&str; 2] = ["basket", "stock"];
 
 type PendingPick = Pin<Box<dyn Future<Output = Result<Node, CallError>>>>;
+type PendingConnection = Pin<Box<dyn Future<Output = Result<(), CallError>>>>;
 
 /// The state of a program. The scenario polls its futures, so that it judges each pick at the moment of that pick.
 #[derive(Default)]
@@ -21,6 +22,7 @@ pub(super) struct SimulatedProgram {
     /// True while the program does not want to offer its service.
     pub(super) is_withdrawn: bool,
     pick: Option<PendingPick>,
+    connection: Option<(NodeId, PendingConnection)>,
 }
 
 impl SimulatedProgram {
@@ -59,15 +61,22 @@ impl SimulatedProgram {
             }
         }
     }
-}
 
-/// Connects to a node whose port is closed, so that the library handles the refusal.
-pub(super) fn connect_to_closed_port(process: &Process, node: &Node) {
-    let outcome = poll_once(process, node.connect());
-    assert!(
-        matches!(outcome, Poll::Ready(Err(_))),
-        "a simulated connection is refused at once"
-    );
+    /// Begins to connect to a node whose port is closed, so that the library handles the refusal.
+    pub(super) fn connect(&mut self, node: Node) {
+        let id = node.id().clone();
+        self.connection = Some((id, Box::pin(async move { node.connect().await.map(drop) })));
+    }
+
+    /// Continues the attempt to connect, if there is one. Returns the node if it has refused the connection.
+    pub(super) fn poll_refusal(&mut self, process: &Process) -> Poll<Option<NodeId>> {
+        let Some((_, connecting)) = &mut self.connection else {
+            return Poll::Ready(None);
+        };
+        // Another program may have taken the port meanwhile.
+        let is_refused = ready!(poll_once(process, connecting)).is_err();
+        Poll::Ready(self.connection.take().filter(|_| is_refused).map(|(id, _)| id))
+    }
 }
 
 fn poll_once<T>(process: &Process, future: impl Future<Output = T>) -> Poll<T> {

@@ -14,7 +14,7 @@ use evenkeel_core::model::{
     Check, CheckKind, CheckTarget, Health as Vote, HttpCheck, Member, Node, NodeKey, Observation, Pool, RegionName,
     TcpCheck,
 };
-use evenkeel_core::probe::{CheckFuture, ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
+use evenkeel_core::probe::{ProbeError, ProbeReport, ProbeSuccess};
 use evenkeel_core::sys::Rng;
 use evenkeel_core::tls::ClientConfigs;
 use evenkeel_core::view::{self, Event as ViewEvent, View, ViewCell, ViewChanges};
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
-use crate::health::CheckBackend;
+use crate::health::check_addresses::{CheckBackend, PreparedChecks};
 use crate::health::hints::Hint;
 
 /// The longest wait for a condition. Only a failure reaches it.
@@ -455,20 +455,18 @@ struct NodeSimulation {
     unreachable: Locked<BTreeSet<SocketAddr>>,
 }
 
-impl SimulatedNodes for NodeSimulation {
-    fn ask(&self, target: &CheckTarget, _: &Check) -> CheckFuture {
+impl PreparedChecks for NodeSimulation {
+    fn report(&self, target: &CheckTarget) -> ProbeReport {
         let outcome = if self.unreachable.lock().unwrap().contains(&target.address) {
             Err(ProbeError::Refused)
         } else {
             Ok(ProbeSuccess::Connected)
         };
         let connect = outcome.is_ok().then_some(Duration::from_millis(3));
-        Box::pin(async move {
-            ProbeReport {
-                connect,
-                ..ProbeReport::of(outcome, Duration::from_millis(3))
-            }
-        })
+        ProbeReport {
+            connect,
+            ..ProbeReport::of(outcome, Duration::from_millis(3))
+        }
     }
 }
 
@@ -483,7 +481,7 @@ async fn failures_are_hinted_to_peers_and_received_hints_trigger_checks() {
         ("a", simulated_address(1).to_string()),
         ("b", simulated_address(2).to_string()),
     ];
-    let backend = CheckBackend::World(Arc::<NodeSimulation>::clone(&simulation));
+    let backend = CheckBackend::Prepared(Arc::<NodeSimulation>::clone(&simulation));
     let mut test = TestPeer::with(
         vec![pool("web", with_long_interval(tcp()), &nodes)],
         backend,
@@ -526,7 +524,7 @@ async fn failures_are_hinted_to_peers_and_received_hints_trigger_checks() {
 
 #[tokio::test]
 async fn member_changes_redistribute_the_checks() {
-    let backend = CheckBackend::World(Arc::new(NodeSimulation::default()));
+    let backend = CheckBackend::Prepared(Arc::new(NodeSimulation::default()));
     let names: Vec<String> = (0..40).map(|number| format!("n{number}")).collect();
     let nodes: Vec<(&str, String)> = names
         .iter()

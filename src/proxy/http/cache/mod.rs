@@ -18,8 +18,9 @@ mod node_body;
 mod page;
 mod response;
 mod send;
-pub(crate) mod simulated;
 mod store;
+#[cfg(test)]
+mod test_fetches;
 #[cfg(test)]
 mod tests;
 mod vary;

@@ -225,16 +225,16 @@ fn a_purge_spoils_the_running_fetches_that_it_selects() {
         (PurgeSelector::Page(hash("shop.test/b")), false),
     ] {
         let cache = ResponseCache::new(MEBIBYTE);
-        let earlier = cache.begin_simulated_fetch(HOST, "/a").unwrap();
-        assert!(cache.begin_simulated_fetch(HOST, "/a").is_none());
+        let earlier = cache.begin_test_fetch(HOST, "/a").unwrap();
+        assert!(cache.begin_test_fetch(HOST, "/a").is_none());
 
         cache.purge(&[selector]);
         earlier.finish(b"old", "product-7");
-        assert_eq!(cache.read_simulated(HOST, "/a").is_none(), is_selected, "{selector:?}");
+        assert_eq!(cache.read_fresh_body(HOST, "/a").is_none(), is_selected, "{selector:?}");
 
-        if let Some(later) = cache.begin_simulated_fetch(HOST, "/a") {
+        if let Some(later) = cache.begin_test_fetch(HOST, "/a") {
             later.finish(b"new", "product-7");
-            assert_eq!(cache.read_simulated(HOST, "/a").unwrap(), b"new");
+            assert_eq!(cache.read_fresh_body(HOST, "/a").unwrap(), b"new");
         }
         cache.purge(&[PurgeSelector::All]);
         assert_eq!(cache.used_bytes(), 0);
@@ -244,19 +244,14 @@ fn a_purge_spoils_the_running_fetches_that_it_selects() {
 #[test]
 fn pages_that_are_requested_once_do_not_displace_a_popular_one() {
     let cache = ResponseCache::new(4 * MEBIBYTE);
-    let store = |target: &str| {
-        cache
-            .begin_simulated_fetch(HOST, target)
-            .unwrap()
-            .finish(&[0; 20_000], "")
-    };
+    let store = |target: &str| cache.begin_test_fetch(HOST, target).unwrap().finish(&[0; 20_000], "");
 
     store("/popular").unwrap();
     for number in 0..2_000 {
         assert!(store(&format!("/{number}")).is_some());
         assert!(cache.used_bytes() <= cache.limit_bytes());
         if number % 5 == 0 {
-            assert!(cache.read_simulated(HOST, "/popular").is_some(), "{number}");
+            assert!(cache.read_fresh_body(HOST, "/popular").is_some(), "{number}");
         }
     }
     assert!(cache.used_bytes() > cache.limit_bytes() / 2);

@@ -3,12 +3,18 @@
 //! Code at the border of a peer asks for a fake by its type. Without the feature `simulation` there never is one, and
 //! the compiler removes these branches.
 
+#[cfg(feature = "simulation")]
+mod sockets;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::sleep;
+
+#[cfg(feature = "simulation")]
+pub use self::sockets::{SimulatedConnect, SimulatedListener, SimulatedStream, SimulatedTcp};
 
 /// The wall clock, the blocking threads and the disk of a simulated peer. The fake is an `Arc<dyn SimulatedMachine>`.
 pub trait SimulatedMachine: Send + Sync {
@@ -21,10 +27,6 @@ pub trait SimulatedMachine: Send + Sync {
     /// Returns the time that the disk needs for the files that were replaced since the last call.
     fn take_sync_time(&self) -> Duration;
 }
-
-/// The fake that refuses every connection for traffic to a node, because a simulated peer has no sockets.
-#[derive(Clone, Copy, Debug)]
-pub struct ClosedPorts;
 
 #[cfg(feature = "simulation")]
 thread_local! {

@@ -1,4 +1,4 @@
-//! The cache as a simulation uses it. A simulated peer has no workers, so its clients fetch and read here.
+//! Fetches and reads pages without a worker and a node, for tests of the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +14,28 @@ use crate::http::fields::Fields;
 use crate::http::message::ResponseHead;
 
 /// A fetch whose node has not responded yet.
-pub struct SimulatedFetch(Box<Fetch>);
+pub(super) struct TestFetch(Box<Fetch>);
 
 impl ResponseCache {
     /// Returns the fresh body for a page of a site.
-    #[doc(hidden)]
-    pub fn read_simulated(&self, host: &str, target: &str) -> Option<Vec<u8>> {
+    pub(super) fn read_fresh_body(&self, host: &str, target: &str) -> Option<Vec<u8>> {
         let request = anonymous_request(host, target);
         let stored = self.page(&request.key)?.look_up(&request, sys::now()).stored?;
         Some(stored.content.body.complete()?.to_vec())
     }
 
     /// Begins to fetch a page of a site, unless it is stored or another fetch has begun.
-    #[doc(hidden)]
-    pub fn begin_simulated_fetch(self: &Arc<Self>, host: &str, target: &str) -> Option<SimulatedFetch> {
+    pub(super) fn begin_test_fetch(self: &Arc<Self>, host: &str, target: &str) -> Option<TestFetch> {
         match self.join_or_begin_fetch(&anonymous_request(host, target), Sharing::IfUseful, sys::now()) {
-            MissStep::Fetch(fetch) => Some(SimulatedFetch(fetch)),
+            MissStep::Fetch(fetch) => Some(TestFetch(fetch)),
             _ => None,
         }
     }
 }
 
-impl SimulatedFetch {
+impl TestFetch {
     /// Ends the fetch with a response that has this tag, and is fresh for a day. Returns `None` if it is rejected.
-    pub fn finish(self, body: &[u8], tag: &str) -> Option<()> {
+    pub(super) fn finish(self, body: &[u8], tag: &str) -> Option<()> {
         let fetch = *self.0;
         let mut head = ResponseHead {
             status: 200,
