@@ -90,8 +90,6 @@ impl Contender {
     pub(crate) fn start(kind: Kind, program: &Path, work: Work, origin: &Origin) -> Option<Self> {
         let (address, pids, running) = match kind {
             Kind::OneWorker if work.workers == 1 => return None,
-            // The released versions have no cache.
-            Kind::Before if work.job == Job::Cache => return None,
             Kind::Evenkeel | Kind::Before | Kind::OneWorker => {
                 let logs = tempfile::tempdir().expect("can create a temporary folder");
                 let workers = if kind == Kind::OneWorker { 1 } else { work.workers };
