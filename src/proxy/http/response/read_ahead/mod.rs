@@ -22,8 +22,9 @@ use crate::listener_counters::increment;
 use crate::stream::{BufferedStream, Framed, Stream};
 
 /// Age of a response from which on a wait for its client means that the client has fallen behind. Fast clients are
-/// waited for too, but their responses end sooner.
-const START_AFTER: Duration = Duration::from_millis(50);
+/// waited for too, but their responses end sooner, also when many of them share a line or a core. For those, the disk
+/// would cost more than their nodes gain.
+const START_AFTER: Duration = Duration::from_millis(250);
 
 /// The media types of responses that never end, and whose parts lose their value with time.
 const STREAM_TYPES: [&[u8]; 2] = [b"text/event-stream", b"multipart/x-mixed-replace"];
