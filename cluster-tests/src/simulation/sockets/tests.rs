@@ -64,8 +64,9 @@ async fn a_half_closed_connection_carries_more_than_its_buffers_hold() {
     with_kernel_and_model(async |mut client, mut server| {
         client.shutdown().await.unwrap();
         assert_eq!(read_all(&mut server).await, Ok(Vec::new()));
-        let readiness = server.known_readiness().unwrap();
-        assert!(readiness.is_read_closed() && !readiness.is_write_closed());
+        // A read can find the end before the runtime has got its event.
+        wait_until_async("the end", || server.known_readiness().unwrap().is_read_closed()).await;
+        assert!(!server.known_readiness().unwrap().is_write_closed());
 
         let body = Pattern::shared().body(5 * connection::BUFFER_BYTES);
         let sending = async {
