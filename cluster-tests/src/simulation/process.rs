@@ -76,10 +76,10 @@ impl Process {
                 return (None, HostedPeer::Transient(Box::new(peer)), parts);
             }
 
-            let (peer, parts) = Peer::start_simulated(settings.peer, drivers)
+            let (peer, parts) = Peer::start_simulated(settings.peer.clone(), drivers)
                 .await
                 .expect("the peer starts");
-            let api = SimulatedApi::start(&peer, settings.api).await;
+            let api = SimulatedApi::start(&peer, settings).await;
             (Some(api), HostedPeer::Ordinary(Box::new(peer)), parts)
         };
         let (api, peer, parts) = block_on(&runtime, &workers, &fakes, starting);

@@ -13,7 +13,7 @@ use super::router::create_router;
 use crate::api::access::Authenticator;
 use crate::api::operation::ApiState;
 use crate::api::problems::finder::Problems;
-use crate::config::api_settings::ApiSettings;
+use crate::config::{Settings, find_catalog_warnings};
 use crate::peer::Peer;
 
 /// The router of a peer, for a client on its machine.
@@ -22,10 +22,11 @@ pub struct SimulatedApi(Router);
 
 impl SimulatedApi {
     /// Creates the API of a peer, and starts the child that looks for its problems.
-    pub async fn start(peer: &Peer, settings: ApiSettings) -> Self {
+    pub async fn start(peer: &Peer, settings: Settings) -> Self {
         let handles = peer.handles();
+        handles.set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
         let gate = Authenticator::new(
-            Arc::new(ArcSwap::from_pointee(settings)),
+            Arc::new(ArcSwap::from_pointee(settings.api)),
             Arc::clone(&handles.limits.limiter),
         );
         let problems = Problems::new(handles.clone());

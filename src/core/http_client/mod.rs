@@ -20,13 +20,12 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::model::Host;
 use crate::model::bounds::HEAD_FIELDS_MAX;
-use crate::sys::{self, NameResolver};
+use crate::sys::{self, NameResolver, StreamSocket};
 
 pub use download::{download, request_url};
 pub use url::{SecretUrl, SecretUrlError, complete_url};
@@ -62,7 +61,7 @@ pub struct HostConnectError {
 
 /// Connects to the first address of a host that accepts a connection. An address without a response does not keep the
 /// others from being tried.
-pub async fn connect(host: &Host, port: u16, names: &NameResolver) -> Result<TcpStream, HostConnectError> {
+pub async fn connect(host: &Host, port: u16, names: &NameResolver) -> Result<StreamSocket, HostConnectError> {
     connect_to_any(resolve(host, names).await?, port).await
 }
 
@@ -81,8 +80,8 @@ pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, H
 }
 
 /// Connects to the first of these addresses that accepts a connection, like [`connect`].
-pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStream, HostConnectError> {
-    try_addresses(addresses, |ip| TcpStream::connect((ip, port))).await
+pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<StreamSocket, HostConnectError> {
+    try_addresses(addresses, |ip| StreamSocket::connect(SocketAddr::new(ip, port))).await
 }
 
 /// Tests whether any of these addresses accepts connections, like [`sys::test_port`].
@@ -255,7 +254,7 @@ mod tests {
     use evenkeel_testing::start_name_server;
     use socket2::{Domain, Socket, Type};
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 

@@ -1,8 +1,10 @@
-//! The socket of one connection to a client or a node.
+//! The socket of one connection to a client, a node or another server.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+#[cfg(feature = "simulation")]
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
@@ -10,7 +12,7 @@ use tokio::net::TcpStream;
 
 use super::node_connection::tune_connection;
 #[cfg(feature = "simulation")]
-use super::simulation::SimulatedStream;
+use super::simulation::{SimulatedStream, SimulatedTcp, simulated};
 
 /// A connected socket. In the program of a user it has only one variant, and so costs nothing.
 #[derive(Debug)]
@@ -23,6 +25,15 @@ pub enum StreamSocket {
 }
 
 impl StreamSocket {
+    /// Connects to a server, without a time limit. For a node, use [`connect_to_node`](super::connect_to_node).
+    pub async fn connect(address: SocketAddr) -> io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if let Some(tcp) = simulated::<Arc<dyn SimulatedTcp>>() {
+            return tcp.connect(address).await.map(Self::Memory);
+        }
+        TcpStream::connect(address).await.map(Self::Kernel)
+    }
+
     /// Returns the socket of the kernel, for options and shortcuts without which a connection works too.
     #[inline]
     pub fn kernel(&self) -> Option<&TcpStream> {
@@ -47,6 +58,15 @@ impl StreamSocket {
             Self::Kernel(socket) => socket.local_addr(),
             #[cfg(feature = "simulation")]
             Self::Memory(socket) => Ok(socket.local_addr()),
+        }
+    }
+
+    /// Returns the address of the other end. Fails for a Unix socket.
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::Kernel(socket) => socket.peer_addr(),
+            #[cfg(feature = "simulation")]
+            Self::Memory(socket) => Ok(socket.peer_addr()),
         }
     }
 

@@ -75,7 +75,9 @@ impl DockerTransport {
             EngineAddress::Http(address) => {
                 let stream = http_client::connect(&address.host, address.port, &self.names).await;
                 let stream = stream.map_err(|error| unreachable(error.into()))?;
-                enable_keepalive(&stream);
+                if let Some(socket) = stream.kernel() {
+                    enable_keepalive(socket);
+                }
                 (Box::new(stream), address.authority())
             }
         };

@@ -273,8 +273,10 @@ async fn connect(worker: &Worker, to: &NodeAddress, allowed: &[Cidr]) -> Result<
     let stream = connect_to_any(addresses, to.port)
         .await
         .map_err(|_| ProxyError::UNREACHABLE)?;
-    let _ = stream.set_nodelay(true);
-    Ok(Outbound::new(Stream::Plain(sys::StreamSocket::Kernel(stream))))
+    if let Some(socket) = stream.kernel() {
+        let _ = socket.set_nodelay(true);
+    }
+    Ok(Outbound::new(Stream::Plain(stream)))
 }
 
 fn may_reach(ip: IpAddr, allowed: &[Cidr], is_peer: impl Fn(IpAddr) -> bool) -> bool {

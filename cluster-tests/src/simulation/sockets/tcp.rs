@@ -161,6 +161,7 @@ impl SimulatedTcp for MachineSockets {
             number,
             side: TcpSide::Client,
             address,
+            peer_address: server,
         };
         Box::pin(async move {
             poll_fn(|cx| stream.change(|connection, paths| connection.poll_connected(cx, paths))).await?;
@@ -203,6 +204,7 @@ impl SimulatedListener for MemoryListener {
             number,
             side: TcpSide::Server,
             address: connection.address(TcpSide::Server),
+            peer_address: connection.address(TcpSide::Client),
         };
         Poll::Ready((Box::new(stream), connection.address(TcpSide::Client)))
     }
@@ -221,6 +223,7 @@ struct MemoryStream {
     number: u64,
     side: TcpSide,
     address: SocketAddr,
+    peer_address: SocketAddr,
 }
 
 impl MemoryStream {
@@ -241,6 +244,10 @@ impl MemoryStream {
 impl SimulatedStream for MemoryStream {
     fn local_addr(&self) -> SocketAddr {
         self.address
+    }
+
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer_address
     }
 
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {

@@ -32,6 +32,8 @@ pub trait SimulatedListener: Debug + Send + Sync {
 pub trait SimulatedStream: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
     /// Returns the address of this end.
     fn local_addr(&self) -> SocketAddr;
+    /// Returns the address of the other end.
+    fn peer_addr(&self) -> SocketAddr;
     /// Writes as many bytes as there is room for now.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
     /// Returns the directions that the other end has closed.
