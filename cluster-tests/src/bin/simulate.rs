@@ -34,6 +34,9 @@ struct Arguments {
     /// Scenario that the cluster goes through.
     #[arg(long, value_enum, default_value_t = Scenario::FaultInjector)]
     scenario: Scenario,
+    /// Run only the cases of the scenario whose names contain this text.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    case: String,
     /// Print only figures, no events.
     #[arg(long)]
     quiet: bool,
@@ -88,6 +91,7 @@ fn main() -> ExitCode {
         nodes: usize::from(arguments.nodes),
         duration: Duration::from_secs_f64(arguments.minutes * 60.0),
         scenario: arguments.scenario,
+        case: arguments.case.clone(),
     };
     match forbid_panics(|| simulate(&plan, &mut Trace::new(arguments.quiet))) {
         Ok(number) => {

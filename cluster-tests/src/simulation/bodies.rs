@@ -24,3 +24,8 @@ pub(super) fn chunked_body(bytes: &Bytes) -> MessageBody {
         .map(|chunk| Ok(Frame::data(bytes.slice_ref(chunk))));
     StreamBody::new(tokio_stream::iter(chunks.collect::<Vec<_>>())).boxed()
 }
+
+/// Returns a body that has no bytes and no end.
+pub(super) fn silent_body() -> MessageBody {
+    StreamBody::new(tokio_stream::pending()).boxed()
+}

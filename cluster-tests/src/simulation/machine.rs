@@ -84,6 +84,11 @@ impl Machine {
         self.folder.path().join("list.txt")
     }
 
+    /// Returns the path of the folder with static files. A scenario has to create it.
+    pub(super) fn web_root(&self) -> PathBuf {
+        self.folder.path().join("www")
+    }
+
     pub(super) fn condition(&self) -> MachineCondition {
         lock(&self.state).condition
     }

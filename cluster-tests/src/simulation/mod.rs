@@ -14,10 +14,12 @@
 //! | `unused_peers.rs` | the scenario for peers that have run alone, and get a list of seeds |
 //! | `transient_peers/` | the scenario for programs that embed a peer, offer services and call each other |
 //! | `traffic/` | the scenarios for requests: with random faults, and with the times that the manual promises |
+//! | `cases/` | the scenarios that tell one story after the other: alerts, outages, shifts and failing nodes |
 //! | `shared_state/` | clients and invariants for everything else that peers share |
 
 mod authority;
 mod bodies;
+mod cases;
 mod catalogs;
 mod clients;
 mod driver;

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use evenkeel::sys::Rng;
 use evenkeel_core::model::NodeId;
@@ -133,6 +134,13 @@ impl Nodes {
         let (peer, node) = (peer_address(peer).ip(), address(node).ip());
         self.sockets.set_cut(peer, node, is_cut);
         self.sockets.set_cut(node, peer, is_cut);
+    }
+
+    /// Sets the round-trip time between a peer and a node.
+    pub(super) fn set_distance(&self, peer: usize, node: usize, round_trip: Duration) {
+        let (peer, node) = (peer_address(peer).ip(), address(node).ip());
+        self.sockets.set_delay(peer, node, round_trip / 2);
+        self.sockets.set_delay(node, peer, round_trip / 2);
     }
 
     /// Returns whether the path between a peer and a node is cut.

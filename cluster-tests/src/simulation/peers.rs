@@ -363,6 +363,13 @@ impl Peers {
         });
     }
 
+    /// Cuts or restores the trunk between two peers, as a firewall does that lets their link pass.
+    pub(super) fn set_trunk_cut(&self, one: usize, other: usize, is_cut: bool) {
+        let (one, other) = (peer_address(one).ip(), peer_address(other).ip());
+        self.sockets.set_cut(one, other, is_cut);
+        self.sockets.set_cut(other, one, is_cut);
+    }
+
     /// Sets the round-trip time between two peers.
     pub(super) fn set_distance(&self, one: usize, other: usize, round_trip: Duration) {
         let (one, other) = (peer_address(one), peer_address(other));

@@ -11,7 +11,7 @@ use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
 use super::unused_peers;
-use super::{Violation, catalogs, quiet_peers, random_time, regions, shared_state, traffic, transient_peers};
+use super::{Violation, cases, catalogs, quiet_peers, random_time, regions, shared_state, traffic, transient_peers};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -63,6 +63,18 @@ pub enum Scenario {
     /// One fault after the other meets requests, which have to end at the times that the manual promises. It has peers
     /// and nodes of its own.
     Promises,
+    /// Nodes die, freeze, hang or fail their requests, and come back. This scenario and the next four have peers and
+    /// nodes of their own.
+    FailingNodes,
+    /// The traffic of a region is shifted: after its loss, by an operator, and in drills.
+    Shifts,
+    /// Alerts are raised and cleared while leaders die and the receiver is down.
+    Alerts,
+    /// Sites fail for one reason after the other, which the peers and the receiver have to report. `--minutes` is the
+    /// time for which a fault stays after that, and `clear_after` of the alerts.
+    Outages,
+    /// One cause breaks as many sites as `--nodes` says.
+    ManySites,
 }
 
 /// The parameters of a simulation.
@@ -78,6 +90,8 @@ pub struct Plan {
     pub duration: Duration,
     /// The scenario.
     pub scenario: Scenario,
+    /// A part of the names of the cases that run, if the scenario has cases.
+    pub case: String,
 }
 
 /// A running simulation.
@@ -102,6 +116,11 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::TransientPeers => return transient_peers::simulate(plan, trace),
         Scenario::Traffic => return traffic::random_faults::simulate(plan, trace),
         Scenario::Promises => return traffic::promises::simulate(plan.seed, trace),
+        Scenario::FailingNodes => return cases::simulate(cases::failing_nodes::CASES, plan, trace),
+        Scenario::Shifts => return cases::simulate(cases::shifts::CASES, plan, trace),
+        Scenario::Alerts => return cases::simulate(cases::alerts::CASES, plan, trace),
+        Scenario::Outages => return cases::simulate(cases::outages::CASES, plan, trace),
+        Scenario::ManySites => return cases::simulate(cases::many_sites::CASES, plan, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
@@ -121,14 +140,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Starved => run.starved(end)?,
         Scenario::Doubtful => run.doubtful(end)?,
         Scenario::Crowd => run.crowd(end)?,
-        Scenario::Catalogs
-        | Scenario::SharedState
-        | Scenario::Regions
-        | Scenario::UnusedPeers
-        | Scenario::QuietPeers
-        | Scenario::TransientPeers
-        | Scenario::Traffic
-        | Scenario::Promises => {}
+        other => unreachable!("{other:?} has a cluster of its own"),
     }
     if let Some(restarted) = run.peers.restarted_part() {
         return Err(Violation(restarted));

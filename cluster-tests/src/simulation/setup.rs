@@ -31,6 +31,8 @@ pub(super) struct Setup {
     pub(super) common: String,
     /// The sections that a witness lacks.
     pub(super) serving: String,
+    /// The sections that only one peer has. `WEB_ROOT` stands for the path of a folder on its machine.
+    pub(super) own: BTreeMap<usize, String>,
     pub(super) witness: Option<usize>,
     /// The region of each peer.
     pub(super) regions: Vec<&'static str>,
@@ -59,6 +61,8 @@ impl Setup {
         let folder = machine.data_folder();
         let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
         let serving = if self.witness == Some(peer) { "" } else { &self.serving };
+        let own = self.own.get(&peer).map_or("", String::as_str);
+        let own = own.replace("WEB_ROOT", &format!("{:?}", machine.web_root()));
         let region = self.regions.get(peer).unwrap_or(&"default");
         let preset = if self.is_wan { "wan" } else { "lan" };
         let text = format!(
@@ -77,6 +81,7 @@ impl Setup {
             {}
             {common}
             {serving}
+            {own}
             "#,
             self.peer, self.cluster
         );

@@ -90,6 +90,46 @@ fn requests_end_at_the_times_that_the_manual_promises() {
 }
 
 #[test]
+fn failing_nodes_get_few_requests_until_they_work_again() {
+    for seed in seeds(&[1], 50) {
+        assert_simulation(&format!("--seed {seed} --scenario failing-nodes"));
+    }
+}
+
+#[test]
+fn the_traffic_of_a_region_is_shifted_and_returns() {
+    for seed in seeds(&[1], 50) {
+        assert_simulation(&format!("--seed {seed} --scenario shifts"));
+    }
+}
+
+#[test]
+fn each_alert_is_sent_once_whichever_peer_leads() {
+    for seed in seeds(&[1], 50) {
+        assert_simulation(&format!("--seed {seed} --scenario alerts"));
+    }
+}
+
+#[test]
+fn each_outage_is_reported_within_half_a_minute_and_until_its_end() {
+    for seed in seeds(&[1], 20) {
+        assert_simulation(&format!(
+            "--seed {seed} --minutes {} --scenario outages",
+            minutes(0.1, 1.0)
+        ));
+    }
+}
+
+#[test]
+fn one_cause_that_breaks_many_sites_sends_one_message() {
+    // Peers tell each other the names of at most 256 sites.
+    let sites = if is_soak() { 1_000 } else { 300 };
+    for seed in seeds(&[1], 3) {
+        assert_simulation(&format!("--seed {seed} --nodes {sites} --scenario many-sites"));
+    }
+}
+
+#[test]
 fn shared_state_survives_faults_of_peers_disks_clocks_and_links() {
     for (peers, fixed) in [(2, &[2, 7, 100_837][..]), (3, &[3, 100_619]), (5, &[1])] {
         for seed in seeds(fixed, 700) {

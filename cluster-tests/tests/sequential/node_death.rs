@@ -1,12 +1,12 @@
 //! Tests that no idempotent request fails when a node is killed or freezes under load, with the default health checks,
 //! and that the node is used again soon after it is back. Long uploads and streams must not look like a frozen node.
+//!
+//! These tests show that signals and sockets of the kernel act like those of the scenario `failing-nodes`, which has the
+//! other cases.
 
-use std::net::{SocketAddr, TcpStream};
-use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::front::Front;
 use cluster_tests::load::{Load, LoadStatistics, Outcome, Plan, failures};
@@ -16,11 +16,10 @@ use cluster_tests::raw::{RawClient, get_once};
 use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::time_limit::{allowed, assert_at_most, assert_in_time};
-use cluster_tests::turns::{run_alone, run_beside_others};
+use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
 use evenkeel::sys;
 use serde_json::Value;
-use socket2::{Domain, Socket, Type};
 
 const REQUESTS_PER_SECOND: u32 = 500;
 /// Time for which a node stays frozen after the peers have begun to avoid it.
@@ -212,11 +211,14 @@ fn timed_no_idempotent_request_fails_when_a_node_is_killed() {
 fn timed_requests_avoid_a_frozen_node_until_it_responds_again() {
     run_beside_others(|| {
         // The kernel of a frozen node still accepts connections, so TCP checks succeed.
-        let rates: &[u32] = if is_soak() { &[20, 200, 2_000] } else { &[20, 200] };
-        for check in ["{ type = \"http\", path = \"/health\" }", "{ type = \"tcp\" }"] {
-            rates
-                .iter()
-                .for_each(|rate| expect_frozen_node_is_avoided(check, *rate));
+        let (tcp_check, http_check) = ("{ type = 'tcp' }", "{ type = 'http', path = '/health' }");
+        if !is_soak() {
+            return expect_frozen_node_is_avoided(tcp_check, 200);
+        }
+        for check in [http_check, tcp_check] {
+            for rate in [20, 200, 2_000] {
+                expect_frozen_node_is_avoided(check, rate);
+            }
         }
     });
 }
@@ -242,50 +244,6 @@ fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
     });
     let load_name = format!("{requests_per_second} requests a second, {check}");
     period.check_requests(&load_name, load.stop(), front.is_peer());
-}
-
-#[test]
-#[ignore = "system: needs root"]
-fn timed_no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
-    run_beside_others(|| {
-        let rates: &[u32] = if is_soak() { &[20, 2_000] } else { &[20] };
-        rates
-            .iter()
-            .for_each(|rate| expect_three_peers_avoid_a_frozen_node(*rate));
-    });
-}
-
-/// `requests_per_second`: the rate of all three peers together.
-fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
-    let cluster = Cluster::start(Shape {
-        peers: 3,
-        nodes: 3,
-        preset: "lan",
-        health: None,
-    });
-    cluster.wait_for_agreement(WAIT_TIMEOUT);
-    // The sum of these rates is `requests_per_second`.
-    let rates = [0, 1, 2].map(|remainder| (requests_per_second + remainder) / 3);
-    let loads: Vec<Load> = cluster.client().within(|| {
-        let start_load = |(peer, rate)| Load::start(&Plan::get(cluster.traffic(peer), rate));
-        rates.into_iter().enumerate().map(start_load).collect()
-    });
-    wait_until("traffic of every peer at the node", || {
-        loads.iter().all(|load| count_responses(load, "web-1", 0) > 2)
-    });
-    cluster.freeze_node(0);
-    let period = FrozenPeriod::observe(|| {
-        (0..3)
-            .map(|peer| sent_requests(&cluster.json(peer, "/api/v1/nodes/web-1")))
-            .collect()
-    });
-    cluster.thaw_node(0);
-    let outcomes = loads.into_iter().flat_map(Load::stop).collect();
-    period.check_requests(
-        &format!("{requests_per_second} requests a second at three peers"),
-        outcomes,
-        true,
-    );
 }
 
 #[test]
@@ -376,122 +334,5 @@ fn long_uploads_and_streams_raise_no_suspicion() {
             0
         );
         assert_eq!(peer.json("/api/v1/pools/web")["retries_total"], 0);
-    });
-}
-
-#[test]
-#[ignore = "system: needs root"]
-fn timed_peers_without_traffic_avoid_a_frozen_node_within_a_second() {
-    run_beside_others(|| {
-        let cluster = Cluster::start(Shape {
-            peers: 3,
-            nodes: 3,
-            preset: "lan",
-            health: None,
-        });
-        cluster.wait_for_agreement(WAIT_TIMEOUT);
-        let load = cluster
-            .client()
-            .within(|| Load::start(&Plan::get(cluster.traffic(0), 200)));
-        wait_until("traffic at the node", || count_responses(&load, "web-1", 0) > 20);
-        cluster.freeze_node(0);
-        let frozen_at = sys::now();
-        for peer in [1, 2] {
-            let is_avoided = || (cluster.node_state_at(peer, 0).1 == "ejected").then_some(());
-            wait_for("a peer without traffic to avoid the node", WAIT_TIMEOUT, is_avoided);
-        }
-        let took = frozen_at.elapsed();
-        report::figure("time until all peers avoid a frozen node", format!("{took:?}"));
-        assert_in_time("avoiding a frozen node", took, Duration::from_secs(1));
-        assert_eq!(cluster.node_state_at(1, 0).0, "up", "the TCP check still succeeds");
-
-        cluster.thaw_node(0);
-        for peer in 0..3 {
-            let is_used = || (cluster.node_state_at(peer, 0).1 == "admitted").then_some(());
-            wait_for("the node to be used again", WAIT_TIMEOUT, is_used);
-        }
-        assert_eq!(failures(&load.stop(), 10), [""; 0]);
-    });
-}
-
-#[test]
-#[ignore = "system: creates load"]
-fn timed_requests_succeed_within_a_second_after_a_total_outage() {
-    run_beside_others(|| {
-        let mut nodes = ["a", "b", "c"].map(NodeProcess::start);
-        let pool = Pool::new("web").nodes(nodes.iter().map(NodeProcess::address));
-        let peer = Peer::start(&Settings::default().serve("http", pool));
-        let load = Load::start(&Plan::get(peer.listener("web"), 100));
-        wait_until("traffic", || load.count() > 100);
-        nodes.iter_mut().for_each(NodeProcess::kill);
-        let count_at_outage = load.count();
-        wait_until("five seconds without a response", || {
-            load.count() > count_at_outage + 500
-        });
-        nodes[1].restart();
-        let restarted_at = sys::now();
-        let first_success = |outcomes: &[Outcome]| {
-            outcomes
-                .iter()
-                .filter(|outcome| outcome.ended >= restarted_at && outcome.is_good())
-                .map(|outcome| outcome.ended)
-                .min()
-        };
-        let find_first_success = || load.inspect(first_success);
-        let (first, _) = wait_for("the first response", WAIT_TIMEOUT, find_first_success);
-        let took = first.saturating_duration_since(restarted_at);
-        report::figure(
-            "time from the restart of a node to the first response",
-            format!("{took:?}"),
-        );
-        assert_in_time("the first response", took, Duration::from_secs(1));
-        drop(load.stop());
-    });
-}
-
-#[test]
-#[ignore = "system: creates load"]
-fn requests_that_never_reached_a_node_are_retried_beyond_the_retry_budget() {
-    run_alone(|| {
-        const CLIENTS: usize = 60;
-        // New connections hang once the accept queue is full.
-        let full_socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        full_socket
-            .bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())
-            .expect("a free port");
-        full_socket.listen(0).expect("it listens");
-        let full_address = full_socket
-            .local_addr()
-            .ok()
-            .and_then(|address| address.as_socket())
-            .expect("it is bound");
-        let connect = |_: usize| TcpStream::connect_timeout(&full_address, Duration::from_millis(100)).ok();
-        let _queued: Vec<TcpStream> = (0..8).map_while(connect).collect();
-
-        let healthy = TestNode::start("good");
-        let pool = Pool::new("web")
-            .unchecked()
-            .line("strategy = \"round_robin\"")
-            .line("connect_timeout = \"500ms\"");
-        let peer = Peer::start(&Settings::default().serve("http", pool.nodes([healthy.address(), full_address])));
-        let barrier = Barrier::new(CLIENTS);
-        let send_request = || {
-            let mut client = RawClient::connect(peer.listener("web"));
-            barrier.wait();
-            client.get("/").status
-        };
-        let statuses: Vec<u16> = thread::scope(|scope| {
-            let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(send_request)).collect();
-            clients
-                .into_iter()
-                .map(|client| client.join().expect("a client thread does not panic"))
-                .collect()
-        });
-        assert!(statuses.iter().all(|status| *status == 200), "{statuses:?}");
-        let retries = peer.json("/api/v1/pools/web")["retries_total"].as_u64();
-        assert!(
-            retries > Some(CLIENTS as u64 / 5 + 3),
-            "expected more retries than the budget allows: {retries:?}"
-        );
     });
 }

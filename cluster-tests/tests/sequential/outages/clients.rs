@@ -25,20 +25,16 @@ pub(super) struct Visitors(Arc<Mutex<Failures>>);
 
 impl Visitors {
     pub(super) fn start(sites: &[&'static str], authority: &Authority) -> Self {
-        Self::start_with_interval(sites, authority, VISIT_INTERVAL)
-    }
-
-    pub(super) fn start_with_interval(sites: &[&'static str], authority: &Authority, interval: Duration) -> Self {
         let visitors = Self(Arc::default());
         for site in sites {
             for peer in SEEDS {
-                visitors.add(site, peer, authority.client(site), interval);
+                visitors.add(site, peer, authority.client(site));
             }
         }
         visitors
     }
 
-    fn add(&self, site: &'static str, peer: usize, mut tls: TlsClient, interval: Duration) {
+    fn add(&self, site: &'static str, peer: usize, mut tls: TlsClient) {
         // A resumed session would hide a missing or expired certificate.
         Arc::make_mut(&mut tls.config).resumption = rustls::client::Resumption::disabled();
         self.0
@@ -63,7 +59,7 @@ impl Visitors {
                     }
                     None => return,
                 }
-                pause(interval);
+                pause(VISIT_INTERVAL);
             }
         });
     }
@@ -93,13 +89,6 @@ pub(super) fn visit(site: &str, peer: usize, tls: &TlsClient) -> Option<Response
 /// Sends one request without TLS.
 pub(super) fn get(site: &str, peer: usize) -> Option<Response> {
     request_page(RawClient::try_connect(address(peer, HTTP_PORT)).ok()?, site)
-}
-
-/// Returns true if a site responds with this status at each seed.
-pub(super) fn all_respond(site: &str, status: u16) -> bool {
-    SEEDS
-        .iter()
-        .all(|peer| get(site, *peer).is_some_and(|response| response.status == status))
 }
 
 fn request_page(mut client: RawClient, site: &str) -> Option<Response> {

@@ -1,82 +1,43 @@
-//! Three peers with a site of each kind, and the faults that break them.
+//! Three peers with sites that depend on their settings, and the faults that break them.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
-use cluster_tests::need;
 use cluster_tests::node::{Behavior, TestNode, Then};
 use serde_json::json;
 
 use super::machines::{HTTPS_PORT, Machines, SEEDS, address, http_listener, peer_id};
 
-pub(super) const SITES: [&str; 8] = [
-    "files.test",
-    "secure.test",
-    "login.test",
-    "shop.test",
-    "blog.test",
-    "world.test",
-    "nas.test",
-    "moving.test",
-];
-/// The only peer of the private region.
-const HOME_PEER: usize = 2;
+pub(super) const SITES: [&str; 4] = ["files.test", "secure.test", "login.test", "blog.test"];
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 // The ports of the nodes.
 const STEADY: u16 = 9_000;
-const SHOP: [u16; 2] = [9_001, 9_002];
-const BLOG: u16 = 9_003;
-const WORLD_EU: [u16; 2] = [9_004, 9_005];
-const NAS: u16 = 9_006;
-const SERVER: u16 = 9_007;
-const SPARE_SERVER: u16 = 9_008;
-const PROVIDER: u16 = 9_009;
+const BLOG: u16 = 9_001;
+const PROVIDER: u16 = 9_002;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum FaultKind {
     FolderNotInSettings,
-    FolderNotOnDisk,
     NoHttpsListener,
     NoCertificate,
     ExpiredCertificate,
     DeadProvider,
-    /// The nodes pass their checks.
-    NodesAnswer500,
     /// The node passes its TCP check.
     NodeExpectsTls,
-    /// Another region can serve the site.
-    RegionAnswers500,
-    /// A firewall drops the traffic to the private region, but not gossip.
-    NoPath,
-    PrivateRegionStopped,
-    /// Its node moves to the last spare server.
-    DeadServer,
     RejectedSettings,
 }
 
 impl FaultKind {
-    pub(super) const OF_PEERS: [Self; 7] = [
+    pub(super) const IN_SETTINGS: [Self; 4] = [
         Self::FolderNotInSettings,
-        Self::FolderNotOnDisk,
         Self::NoHttpsListener,
         Self::NoCertificate,
-        Self::ExpiredCertificate,
-        Self::PrivateRegionStopped,
         Self::RejectedSettings,
     ];
-    pub(super) const BEHIND_PEERS: [Self; 6] = [
-        Self::DeadProvider,
-        Self::NodesAnswer500,
-        Self::NodeExpectsTls,
-        Self::RegionAnswers500,
-        Self::NoPath,
-        Self::DeadServer,
-    ];
+    pub(super) const OUTSIDE_SETTINGS: [Self; 3] = [Self::ExpiredCertificate, Self::DeadProvider, Self::NodeExpectsTls];
 }
 
 #[derive(Debug)]
@@ -92,12 +53,10 @@ impl Breakage {
         let mut peers = SEEDS.to_vec();
         rng.shuffle(&mut peers);
         match kind {
-            FaultKind::FolderNotInSettings
-            | FaultKind::FolderNotOnDisk
-            | FaultKind::NoCertificate
-            | FaultKind::ExpiredCertificate => peers.truncate(rng.usize(1..=SEEDS.len())),
+            FaultKind::FolderNotInSettings | FaultKind::NoCertificate | FaultKind::ExpiredCertificate => {
+                peers.truncate(rng.usize(1..=SEEDS.len()));
+            }
             FaultKind::RejectedSettings => peers.truncate(1),
-            FaultKind::NoPath | FaultKind::PrivateRegionStopped => peers.retain(|peer| *peer != HOME_PEER),
             _ => {}
         }
 
@@ -108,21 +67,19 @@ impl Breakage {
     /// Returns the sites that fail at the affected peers until the repair.
     pub(super) fn broken_sites(&self) -> &'static [&'static str] {
         match self.kind {
-            FaultKind::FolderNotInSettings | FaultKind::FolderNotOnDisk => &["files.test"],
+            FaultKind::FolderNotInSettings => &["files.test"],
             FaultKind::NoHttpsListener => &["login.test", "secure.test"],
             FaultKind::NoCertificate | FaultKind::ExpiredCertificate => &["secure.test"],
             FaultKind::DeadProvider => &["login.test"],
-            FaultKind::NodesAnswer500 => &["shop.test"],
             FaultKind::NodeExpectsTls => &["blog.test"],
-            FaultKind::NoPath | FaultKind::PrivateRegionStopped => &["nas.test"],
-            FaultKind::RegionAnswers500 | FaultKind::DeadServer | FaultKind::RejectedSettings => &[],
+            FaultKind::RejectedSettings => &[],
         }
     }
 
     /// Returns the released condition that also warns of this fault, by its own rules.
     pub(super) fn early_warning(&self) -> Option<&'static str> {
         match self.kind {
-            FaultKind::NodesAnswer500 | FaultKind::NodeExpectsTls | FaultKind::DeadServer => Some("errors"),
+            FaultKind::NodeExpectsTls => Some("errors"),
             FaultKind::ExpiredCertificate => Some("certificate_expiring"),
             _ => None,
         }
@@ -131,8 +88,6 @@ impl Breakage {
     /// Returns the names that an operator has to learn.
     pub(super) fn names(&self) -> Vec<String> {
         match self.kind {
-            FaultKind::RegionAnswers500 => vec!["world.test".to_owned()],
-            FaultKind::DeadServer => vec!["host-a".to_owned()],
             FaultKind::RejectedSettings => vec!["settings".to_owned()],
             _ => self.broken_sites().iter().map(|site| (*site).to_owned()).collect(),
         }
@@ -179,28 +134,16 @@ impl Installation {
                     self.configure(*peer, Some(fault.kind));
                 }
             }
-            FaultKind::FolderNotOnDisk => {
-                for peer in &fault.peers {
-                    fs::remove_dir_all(self.machines.path(&peer_id(*peer)).join("www")).expect("the folder exists");
-                }
-            }
             FaultKind::ExpiredCertificate => {
                 for peer in &fault.peers {
                     self.write_certificate(*peer, "secure.test", Duration::from_secs(3));
                 }
             }
             FaultKind::DeadProvider => drop(self.nodes.remove(&PROVIDER)),
-            FaultKind::NodesAnswer500 => self.set_start_page(&SHOP, &Behavior::status(500)),
-            FaultKind::RegionAnswers500 => self.set_start_page(&WORLD_EU, &Behavior::status(500)),
             FaultKind::NodeExpectsTls => {
                 let tls_alert = "\x15\x03\x03\x00\x02\x02\x32";
-                self.set_start_page(&[BLOG], &Behavior::raw(tls_alert, Then::Close));
+                self.nodes[&BLOG].set_behavior("/", Behavior::raw(tls_alert, Then::Close));
             }
-            FaultKind::NoPath => {
-                run_nft("add table ip wall { chain in { type filter hook input priority 0; udp dport 7941 drop; }; }");
-            }
-            FaultKind::PrivateRegionStopped => self.machines.stop(HOME_PEER),
-            FaultKind::DeadServer => drop(self.nodes.remove(&SERVER)),
         }
     }
 
@@ -214,39 +157,25 @@ impl Installation {
                     self.configure(*peer, None);
                 }
             }
-            FaultKind::FolderNotOnDisk => {
-                for peer in &fault.peers {
-                    self.write_folder(*peer);
-                }
-            }
             FaultKind::ExpiredCertificate => {
                 for peer in &fault.peers {
                     self.write_certificate(*peer, "secure.test", YEAR);
                 }
             }
             FaultKind::DeadProvider => self.start_provider(),
-            FaultKind::NodesAnswer500 => self.set_start_page(&SHOP, &Behavior::default()),
-            FaultKind::RegionAnswers500 => self.set_start_page(&WORLD_EU, &Behavior::default()),
-            FaultKind::NodeExpectsTls => self.set_start_page(&[BLOG], &Behavior::default()),
-            FaultKind::NoPath => run_nft("delete table ip wall"),
-            FaultKind::PrivateRegionStopped => self.machines.start(&[HOME_PEER]),
-            FaultKind::DeadServer => self.start_node(SERVER),
+            FaultKind::NodeExpectsTls => self.nodes[&BLOG].set_behavior("/", Behavior::default()),
         }
     }
 
     /// Writes the settings of a peer, with or without a mistake.
     fn configure(&self, peer: usize, mistake: Option<FaultKind>) {
         let folder = self.machines.path(&peer_id(peer));
-        let region = match peer {
-            HOME_PEER => format!("region = 'home'\ncarry_to = ['{}']", node_address(NAS)),
-            _ => "region = 'eu'".to_owned(),
-        };
         let provider = format!(
             "[[oidc]]\nname = 'company'\nissuer = 'http://{}'\nclient_id = 'lb'\nsecret_file = {:?}",
             node_address(PROVIDER),
             self.machines.path("secret")
         );
-        let mut sections = vec![region, provider, http_listener(peer)];
+        let mut sections = vec![provider, http_listener(peer)];
 
         if mistake == Some(FaultKind::RejectedSettings) {
             sections.push("compresion = {}".to_owned());
@@ -304,35 +233,15 @@ impl Installation {
             Behavior::raw(response, Then::Close),
         );
     }
-
-    fn set_start_page(&self, ports: &[u16], behavior: &Behavior) {
-        for port in ports {
-            self.nodes[port].set_behavior("/", behavior.clone());
-        }
-    }
 }
 
 fn node_address(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// Changes the firewall of the test's network namespace.
-fn run_nft(command: &str) {
-    let status = Command::new(need::program("nft")).arg(command).status();
-    assert!(status.expect("nft runs").success(), "nft {command}");
-}
-
 fn catalog() -> String {
-    let shop = SHOP.map(|port| node_address(port).to_string());
-    let world_eu = WORLD_EU.map(|port| node_address(port).to_string());
     format!(
         r"
-        region = [{{ name = 'eu' }}, {{ name = 'us' }}, {{ name = 'home', private = true, prefer = ['eu'] }}]
-        server = [
-          {{ id = 'host-a', region = 'eu', address = '127.0.0.1:{SERVER}' }},
-          {{ id = 'host-b', region = 'eu', address = '127.0.0.1:{SPARE_SERVER}' }},
-        ]
-
         [[site]]
         host = 'files.test'
         files = 'public'
@@ -341,40 +250,17 @@ fn catalog() -> String {
         host = 'secure.test'
         second_way = true
         https = true
-        nodes.eu = ['127.0.0.1:{STEADY}']
+        nodes = ['127.0.0.1:{STEADY}']
 
         [[site]]
         host = 'login.test'
         https = true
         login = {{ oidc = 'company', groups = 'staff' }}
-        nodes.eu = ['127.0.0.1:{STEADY}']
-
-        [[site]]
-        host = 'shop.test'
-        health = {{ type = 'http', path = '/health' }}
-        nodes.eu = {shop:?}
+        nodes = ['127.0.0.1:{STEADY}']
 
         [[site]]
         host = 'blog.test'
-        nodes.eu = ['127.0.0.1:{BLOG}']
-
-        [[site]]
-        host = 'world.test'
-        second_way = true
-        nodes = {{ eu = {world_eu:?}, us = ['127.0.0.1:{STEADY}'] }}
-
-        [[site]]
-        host = 'nas.test'
-        nodes.home = ['127.0.0.1:{NAS}']
-
-        [[site]]
-        host = 'moving.test'
-        pool = 'moving'
-
-        [[pool]]
-        name = 'moving'
-        failover = {{ driver = 'static' }}
-        node = [{{ id = 'moving-1', address = '127.0.0.1:{SERVER}', region = 'eu', server = 'host-a' }}]
+        nodes = ['127.0.0.1:{BLOG}']
         "
     )
 }

@@ -1,12 +1,14 @@
 //! Tests that `evenkeel health` and the receivers of alerts learn of each outage that clients notice, and of no other.
 //!
-//! `seeded.rs` causes the `faults.rs` one after another, `many_sites.rs` breaks 1,000 sites at once, and `routine.rs`
-//! does work that is no outage. `machines.rs` runs their peers, and `clients.rs` sends their requests.
+//! These are the cases that need a process: its settings file, its certificates and its commands. The scenarios `outages`
+//! and `many-sites` of the simulation have the others.
+//!
+//! `seeded.rs` causes the `faults.rs` one after another, and `routine.rs` does work that is no outage. `machines.rs` runs
+//! their peers, and `clients.rs` sends their requests.
 
 mod clients;
 mod faults;
 mod machines;
-mod many_sites;
 mod routine;
 mod seeded;
 

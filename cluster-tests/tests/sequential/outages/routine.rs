@@ -11,7 +11,7 @@ use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_until};
 use rustix::process::Signal;
 
-use super::clients::{Visitors, all_respond, get};
+use super::clients::{Visitors, get};
 use super::machines::{CLUSTER_PORT, Machines, SEEDS, address, http_listener};
 use super::{NOTIFIED_AFTER, SHORT_TIMERS};
 
@@ -145,39 +145,6 @@ fn a_deployment_with_slow_restarts_notifies_nobody() {
         }
         let deployed = deploying.join().unwrap();
         assert!(deployed.status.success(), "{deployed:?}");
-
-        shop.assert_quiet();
-    });
-}
-
-#[test]
-#[ignore = "system: needs root"]
-fn a_maintenance_during_which_a_folder_and_an_app_are_replaced_notifies_nobody() {
-    run_beside_others(|| {
-        let mut shop = Shop::start("");
-        let machines = &shop.machines;
-
-        for site in SHOP_SITES {
-            machines.succeed(2, &format!("maintenance {site} --for 10m"));
-            machines.wait_until("the maintenance", || all_respond(site, 503));
-        }
-        fs::remove_dir_all(machines.path("www")).unwrap();
-        pause(NOTIFIED_AFTER);
-        assert!(machines.are_healthy(), "{}", machines.describe(0));
-
-        let addresses: Vec<_> = shop.nodes.drain(..).map(|node| node.address()).collect();
-        machines.wait_until("the stopped app", || !machines.are_healthy());
-        pause(NOTIFIED_AFTER);
-
-        for address in addresses {
-            shop.nodes.push(TestNode::start_at("new", address));
-        }
-        machines.write("www/index.html", "Welcome back");
-        machines.wait_until("the new app", || machines.are_healthy());
-        for site in SHOP_SITES {
-            machines.succeed(2, &format!("maintenance {site} --end"));
-            machines.wait_until("the site", || all_respond(site, 200));
-        }
 
         shop.assert_quiet();
     });

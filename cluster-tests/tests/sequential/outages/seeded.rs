@@ -1,6 +1,6 @@
 //! Breaks one thing after another, and compares what clients get with what the peers and the receiver report.
 //!
-//! `CLUSTER_SEED=7` sets the order of the faults and their peers, and `CLUSTER_FAULTS=NoPath,DeadServer` selects some.
+//! `CLUSTER_SEED=7` sets the order of the faults and their peers, and `CLUSTER_FAULTS=NoCertificate,DeadProvider` selects some.
 //! With `EVENKEEL_SOAK=1`, the seed is random and alerts have their default timers.
 
 use std::time::{Duration, Instant};
@@ -14,13 +14,11 @@ use evenkeel::sys;
 use serde_json::Value;
 
 use super::REPORTED_WITHIN;
-use super::clients::{Failures, Visitors, visit};
+use super::clients::{Visitors, visit};
 use super::faults::{Breakage, FaultKind, Installation, SITES};
 use super::machines::{Machines, POLL_INTERVAL, peer_id};
 
 const FOLDER_NAMED_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between the requests to a failing region. With few requests, their move takes so long that it is an outage.
-const CROWD_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The timers of alerts, and the times of the test that depend on them.
 struct Pace {
@@ -45,17 +43,17 @@ const DEFAULT_PACE: Pace = Pace {
 
 #[test]
 #[ignore = "system: needs root"]
-fn timed_faults_of_peers_are_reported_until_clients_are_served_again() {
+fn timed_mistakes_in_settings_are_reported_until_clients_are_served_again() {
     run_beside_others(|| {
-        run_trials(&FaultKind::OF_PEERS);
+        run_trials(&FaultKind::IN_SETTINGS);
     });
 }
 
 #[test]
 #[ignore = "system: needs root"]
-fn timed_faults_behind_peers_are_reported_until_clients_are_served_again() {
+fn timed_expired_certificates_and_failing_servers_are_reported_until_clients_are_served_again() {
     run_beside_others(|| {
-        run_trials(&FaultKind::BEHIND_PEERS);
+        run_trials(&FaultKind::OUTSIDE_SETTINGS);
     });
 }
 
@@ -69,14 +67,6 @@ fn run_trials(kinds: &[FaultKind]) {
 
     let mut violations = Vec::new();
     for fault in choose_faults(kinds) {
-        let _crowd = match fault.kind {
-            FaultKind::RegionAnswers500 => Some(Visitors::start_with_interval(
-                &["world.test"],
-                &installation.authority,
-                CROWD_INTERVAL,
-            )),
-            _ => None,
-        };
         let mut trial = FaultTrial {
             first_notification: installation.machines.notifications().len(),
             installation: &mut installation,
@@ -129,7 +119,7 @@ impl FaultTrial<'_> {
         let caused_at = sys::now();
 
         self.wait_until("the sites to fail", || self.do_only_broken_sites_fail())?;
-        let failed_at = self.failures().into_values().min().unwrap_or(caused_at);
+        let failed_at = self.visitors.failures().into_values().min().unwrap_or(caused_at);
         let named = self.wait_until("health to name it", || self.machines().all_report(&fault.names()))? - failed_at;
         let notified = self.wait_until("a notification", || !self.notifications("raised").is_empty())? - failed_at;
         report::line(&format!(
@@ -139,7 +129,7 @@ impl FaultTrial<'_> {
         if !fault.broken_sites().is_empty() {
             assert_in_time(&format!("the notification of {fault:?}"), notified, REPORTED_WITHIN);
         }
-        if matches!(fault.kind, FaultKind::FolderNotInSettings | FaultKind::FolderNotOnDisk) {
+        if fault.kind == FaultKind::FolderNotInSettings {
             assert_in_time(&format!("naming {fault:?}"), named, FOLDER_NAMED_WITHIN);
         }
 
@@ -206,7 +196,7 @@ impl FaultTrial<'_> {
         let is_resolved = || self.machines().are_alerts_resolved();
         let resolved = self.wait_until("the end of the alert", is_resolved)? - repaired_at;
         let were_served = self.fault.broken_sites().iter().all(|site| self.is_served_now(site));
-        let is_healthy = || self.failures().is_empty() && self.machines().are_healthy();
+        let is_healthy = || self.visitors.failures().is_empty() && self.machines().are_healthy();
         let healthy = self.wait_until("healthy peers", is_healthy)? - repaired_at;
         report::line(&format!(
             "{:?}: resolved after {resolved:.1?}, healthy by {healthy:.1?}",
@@ -247,18 +237,11 @@ impl FaultTrial<'_> {
         self.fault.peers.len() == self.machines().peers.len()
     }
 
-    /// Returns the failures of clients at the peers that run.
-    fn failures(&self) -> Failures {
-        let mut failures = self.visitors.failures();
-        failures.retain(|(_, peer), _| self.machines().peers.contains_key(peer));
-        failures
-    }
-
     /// Returns true if clients fail exactly where the fault is.
     fn do_only_broken_sites_fail(&self) -> bool {
         let sites = self.fault.broken_sites().iter();
         let expected = sites.flat_map(|site| self.fault.peers.iter().map(move |peer| (*site, *peer)));
-        self.failures().into_keys().eq(expected)
+        self.visitors.failures().into_keys().eq(expected)
     }
 
     fn is_served_now(&self, site: &str) -> bool {
@@ -288,6 +271,6 @@ impl FaultTrial<'_> {
 
     fn describe(&self) -> String {
         let reports = self.machines().describe(self.first_notification);
-        format!("clients fail at {:?}\n{reports}\n", self.failures().keys())
+        format!("clients fail at {:?}\n{reports}\n", self.visitors.failures().keys())
     }
 }
