@@ -65,4 +65,4 @@ jobs:
         working-directory: fuzz
       - name: Check the oldest supported Rust
         if: ${{ !cancelled() }}
-        run: rustup toolchain install 1.88 --profile minimal && cargo +1.88 check --workspace --all-targets --locked
+        run: rustup toolchain install 1.88 --profile minimal && cargo +1.88 check --workspace --lib --bins --examples --benches --test '*' --locked

@@ -80,7 +80,7 @@ fn build_target(kind: &str, name: &str, how: Build) -> PathBuf {
         "--message-format=json",
     ]);
     match how {
-        Build::LikeTests if cfg!(debug_assertions) => _ = command.args(["--features=shared-build", "--profile=test"]),
+        Build::LikeTests if cfg!(debug_assertions) => _ = command.arg("--features=shared-build"),
         Build::LikeTests => _ = command.args(["--features=shared-build", "--release"]),
         Build::Dist => {
             _ = command.args([

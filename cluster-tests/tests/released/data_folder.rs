@@ -10,7 +10,7 @@
 //! ```sh
 //! EVENKEEL_TEST_BINARY=target/debug/evenkeel RELEASE=$(git rev-parse --short HEAD) \
 //!     LIBFAKETIME=$(dpkg -L libfaketime | grep MT.so) \
-//!     cargo test --package cluster-tests record_the_data_folders -- --ignored
+//!     cargo test --package cluster-tests --test released record_the_data_folders -- --ignored
 //! ```
 
 use std::collections::BTreeSet;
