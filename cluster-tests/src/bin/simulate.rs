@@ -17,7 +17,7 @@ use cluster_tests::simulation::trace::Trace;
 use evenkeel_core::telemetry::log;
 
 #[derive(Parser)]
-#[command(about = "Simulates a cluster from a seed")]
+#[command(about = "Simulates a cluster from a seed", args_override_self = true)]
 struct Arguments {
     /// Seed for all random decisions, decimal, or hexadecimal after 0x.
     #[arg(long, default_value = "0x51", value_parser = seed)]
@@ -29,14 +29,14 @@ struct Arguments {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     nodes: u16,
     /// Duration in virtual minutes.
-    #[arg(long, default_value_t = 5.0)]
+    #[arg(long, default_value_t = 5.0, value_parser = minutes)]
     minutes: f64,
     /// Scenario that the cluster goes through.
     #[arg(long, value_enum, default_value_t = Scenario::FaultInjector)]
     scenario: Scenario,
     /// Run only the cases of the scenario whose names contain this text.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    case: String,
+    #[arg(long)]
+    case: Option<String>,
     /// Print only figures, no events.
     #[arg(long)]
     quiet: bool,
@@ -48,6 +48,39 @@ struct Arguments {
 fn seed(text: &str) -> Result<u64, std::num::ParseIntError> {
     text.strip_prefix("0x")
         .map_or_else(|| text.parse(), |digits| u64::from_str_radix(digits, 16))
+}
+
+fn minutes(text: &str) -> Result<f64, &'static str> {
+    let minutes = text.parse().ok().filter(|minutes| (0.01..=10_000.0).contains(minutes));
+    minutes.ok_or("use a number from 0.01 to 10000")
+}
+
+/// Runs the scenario in a new process, or each of its selected cases in one. So a case gets the same random numbers
+/// whether others run or not. Returns true if all have succeeded.
+fn run_in_new_processes(arguments: &Arguments) -> Result<bool, String> {
+    let run = |more_arguments: &[&str]| match system::run_again_fixed(arguments.seed, more_arguments) {
+        Ok(status) => Ok(status.success()),
+        Err(error) => Err(format!("cannot start the simulation: {error}")),
+    };
+    let names = arguments.scenario.case_names();
+    if names.is_empty() {
+        return match arguments.case {
+            None => run(&[]),
+            Some(_) => Err("this scenario has no cases; leave out --case".to_owned()),
+        };
+    }
+
+    let part = arguments.case.as_deref().unwrap_or_default();
+    let selected: Vec<&str> = names.iter().copied().filter(|name| name.contains(part)).collect();
+    if selected.is_empty() {
+        return Err(format!("no case has this name; use one of {names:?}"));
+    }
+
+    let mut have_all_succeeded = true;
+    for name in selected {
+        have_all_succeeded &= run(&["--case", name])?;
+    }
+    Ok(have_all_succeeded)
 }
 
 /// Runs a simulation, and fails if a task has panicked. The runtime would only end that task, such as one connection.
@@ -69,11 +102,11 @@ fn forbid_panics(run: impl FnOnce() -> Result<u64, Violation>) -> Result<u64, Vi
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if !system::is_fixed() {
-        return match system::run_again_fixed(arguments.seed) {
-            Ok(status) if status.success() => ExitCode::SUCCESS,
-            Ok(_) => ExitCode::FAILURE,
+        return match run_in_new_processes(&arguments) {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::FAILURE,
             Err(error) => {
-                report::print_error(&format!("cannot start the simulation: {error}"));
+                report::print_error(&error);
                 ExitCode::FAILURE
             }
         };
@@ -108,10 +141,11 @@ fn main() -> ExitCode {
             } = arguments;
             let scenario = arguments.scenario.to_possible_value().expect("no scenario is hidden");
             let scenario = scenario.get_name();
+            let case = plan.case.map(|name| format!(" --case \"{name}\"")).unwrap_or_default();
             report::print_error(&format!("violated: {}", violation.0));
             report::print_error(&format!(
                 "replay: cargo run -p cluster-tests --bin simulate -- \
-                 --seed {seed:#x} --peers {peers} --nodes {nodes} --minutes {minutes} --scenario {scenario}"
+                 --seed {seed:#x} --peers {peers} --nodes {nodes} --minutes {minutes} --scenario {scenario}{case}"
             ));
             ExitCode::FAILURE
         }

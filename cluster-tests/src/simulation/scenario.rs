@@ -90,8 +90,26 @@ pub struct Plan {
     pub duration: Duration,
     /// The scenario.
     pub scenario: Scenario,
-    /// A part of the names of the cases that run, if the scenario has cases.
-    pub case: String,
+    /// The name of one case, if the scenario has cases.
+    pub case: Option<String>,
+}
+
+impl Scenario {
+    /// Returns the names of its cases. Most scenarios have none.
+    pub fn case_names(self) -> Vec<&'static str> {
+        self.cases().iter().map(|(name, _)| *name).collect()
+    }
+
+    fn cases(self) -> &'static [cases::Case] {
+        match self {
+            Self::FailingNodes => cases::failing_nodes::CASES,
+            Self::Shifts => cases::shifts::CASES,
+            Self::Alerts => cases::alerts::CASES,
+            Self::Outages => cases::outages::CASES,
+            Self::ManySites => cases::many_sites::CASES,
+            _ => &[],
+        }
+    }
 }
 
 /// A running simulation.
@@ -107,6 +125,10 @@ struct Run<'t> {
 pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
     // The peers take their random numbers from the generator of the thread.
     fastrand::seed(plan.seed);
+    if let Some(name) = &plan.case {
+        let case = plan.scenario.cases().iter().find(|case| case.0 == name);
+        return cases::simulate(case.expect("the scenario has this case"), plan, trace);
+    }
     match plan.scenario {
         Scenario::Catalogs => return catalogs::simulate(plan, trace),
         Scenario::SharedState => return shared_state::simulate(plan, trace),
@@ -116,11 +138,6 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::TransientPeers => return transient_peers::simulate(plan, trace),
         Scenario::Traffic => return traffic::random_faults::simulate(plan, trace),
         Scenario::Promises => return traffic::promises::simulate(plan.seed, trace),
-        Scenario::FailingNodes => return cases::simulate(cases::failing_nodes::CASES, plan, trace),
-        Scenario::Shifts => return cases::simulate(cases::shifts::CASES, plan, trace),
-        Scenario::Alerts => return cases::simulate(cases::alerts::CASES, plan, trace),
-        Scenario::Outages => return cases::simulate(cases::outages::CASES, plan, trace),
-        Scenario::ManySites => return cases::simulate(cases::many_sites::CASES, plan, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);

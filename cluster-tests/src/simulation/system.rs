@@ -24,8 +24,8 @@ pub fn is_fixed() -> bool {
     is_second_run
 }
 
-/// Runs this program again with the same arguments and a deterministic system, and returns its exit status.
-pub fn run_again_fixed(seed: u64) -> io::Result<ExitStatus> {
+/// Runs this program again with a deterministic system, and with `more_arguments` after its own. Returns its exit status.
+pub fn run_again_fixed(seed: u64, more_arguments: &[&str]) -> io::Result<ExitStatus> {
     let folder = tempfile::tempdir()?;
     let (source, library) = (folder.path().join("system.c"), folder.path().join("system.so"));
     std::fs::write(&source, SOURCE)?;
@@ -48,5 +48,6 @@ pub fn run_again_fixed(seed: u64) -> io::Result<ExitStatus> {
     command.current_dir(folder.path()).env("LD_PRELOAD", "./system.so");
     // The names of temporary folders come from the seed too, and finding one taken would use up random numbers.
     command.env("TMPDIR", folder.path());
-    command.args(arguments).env(SEED_VARIABLE, seed.to_string()).status()
+    command.args(arguments).args(more_arguments);
+    command.env(SEED_VARIABLE, seed.to_string()).status()
 }

@@ -73,6 +73,17 @@ fn the_same_seed_gives_the_same_requests_and_packets() {
 }
 
 #[test]
+fn a_case_has_the_same_trace_alone_and_after_others() {
+    let run = |part: &str| {
+        let output = simulate("--scenario failing-nodes --case").arg(part).output();
+        lines(&output.expect("the simulation runs"))
+    };
+    let (both, second) = (run("hangs at a"), run("hangs at a high"));
+    assert!(second.contains("\ntrace 0x"), "{second}");
+    assert!(both.len() > second.len() && both.ends_with(&second), "{both}\n{second}");
+}
+
+#[test]
 fn no_body_is_wrong_and_no_post_is_repeated_whatever_fails() {
     for seed in seeds(&[1], 200) {
         assert_simulation(&format!(

@@ -34,27 +34,13 @@ pub(super) struct CaseContext<'t> {
     trace: &'t mut Trace,
 }
 
-/// Runs the cases that the plan selects, records them in the trace, and returns the hash of the trace.
-pub(super) fn simulate(cases: &[Case], plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
-    let selected: Vec<&Case> = cases.iter().filter(|(name, _)| name.contains(&plan.case)).collect();
-    if selected.is_empty() {
-        let names: Vec<&str> = cases.iter().map(|(name, _)| *name).collect();
-        return Err(Violation(format!("no case has this name; use one of {names:?}")));
-    }
-
-    let mut failed = Vec::new();
-    for (name, run_case) in selected {
-        trace.event(Duration::ZERO, &format_args!("-- {name}"));
-        let rng = Rng::from_seed(plan.seed);
-        let mut context = CaseContext { plan, rng, trace };
-        if catch_unwind(AssertUnwindSafe(|| run_case(&mut context))).is_err() {
-            failed.push(name);
-        }
-    }
-
-    if failed.is_empty() {
-        Ok(trace.number(0))
-    } else {
-        Err(Violation(format!("the cases {failed:?}")))
+/// Runs a case, records it in the trace, and returns the hash of the trace.
+pub(super) fn simulate((name, run_case): &Case, plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
+    trace.event(Duration::ZERO, &format_args!("-- {name}"));
+    let rng = Rng::from_seed(plan.seed);
+    let mut context = CaseContext { plan, rng, trace };
+    match catch_unwind(AssertUnwindSafe(|| run_case(&mut context))) {
+        Ok(()) => Ok(trace.number(0)),
+        Err(_) => Err(Violation(format!("the case \"{name}\""))),
     }
 }
