@@ -429,14 +429,6 @@ preset = "{}"
         serde_json::from_value(seen).expect("the node returns what it received")
     }
 
-    /// Returns the requests and connections that a node outside any pool has received.
-    pub fn spare_record(&self, spare: u16) -> Seen {
-        let process = self.spares[usize::from(spare)].as_ref().expect("the node is running");
-        let control = node::control_of(&process.log()).expect("the node prints its control address");
-        let seen = self.client().within(|| node::send_command(control, &Command::Seen));
-        serde_json::from_value(seen).expect("the node returns what it received")
-    }
-
     /// Starts a node outside any pool.
     #[track_caller]
     pub fn start_spare(&mut self, spare: u16) {
@@ -450,22 +442,6 @@ preset = "{}"
         if let Some(mut process) = self.spares[usize::from(spare)].take() {
             process.kill();
         }
-    }
-
-    /// Suspends the process of a node: its kernel still accepts connections, but nothing responds.
-    pub fn freeze_node(&self, node: usize) {
-        self.nodes[node]
-            .as_ref()
-            .expect("the node is running")
-            .signal(Signal::STOP);
-    }
-
-    /// Resumes a node after [`Self::freeze_node`].
-    pub fn thaw_node(&self, node: usize) {
-        self.nodes[node]
-            .as_ref()
-            .expect("the node is running")
-            .signal(Signal::CONT);
     }
 
     /// Kills a node immediately.

@@ -57,6 +57,7 @@ struct PeerSlot {
     /// The first incarnation of each start. Gossip takes the following ones when it restarts.
     incarnations: Vec<u64>,
     started_at: Duration,
+    power_cut_at: Option<Duration>,
     wiped_at: Option<Duration>,
 }
 
@@ -84,6 +85,7 @@ impl Peers {
                 machine,
                 incarnations: Vec::new(),
                 started_at: Duration::ZERO,
+                power_cut_at: None,
                 wiped_at: None,
             }
         };
@@ -166,6 +168,11 @@ impl Peers {
     /// Returns true if a peer has started at this time or later.
     pub(super) fn has_started_since(&self, peer: usize, since: Duration) -> bool {
         self.slots[peer].started_at >= since
+    }
+
+    /// Returns true if the machine of a peer has lost power at this time or later.
+    pub(super) fn has_lost_power_since(&self, peer: usize, since: Duration) -> bool {
+        self.slots[peer].power_cut_at.is_some_and(|at| at >= since)
     }
 
     /// Returns true if a peer has lost its disk at this time or later.
@@ -302,6 +309,7 @@ impl Peers {
         self.machine(peer).cut_power(self.now());
         self.segment.cut_power(peer);
         self.sockets.cut_power(peer_address(peer).ip());
+        self.slots[peer].power_cut_at = Some(self.elapsed);
         self.kill(peer);
     }
 

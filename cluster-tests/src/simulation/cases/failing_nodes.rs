@@ -129,11 +129,9 @@ fn no_peer_sends_new_requests_to_a_frozen_node_after_a_second(context: &mut Case
     let sent = count_sent(cluster);
     cluster.run_for(9 * SECOND);
     assert_eq!(count_sent(cluster), sent, "the requests of each peer to the node");
-    assert!(
-        slow_percent(cluster, froze) <= 1.0,
-        "{} %",
-        slow_percent(cluster, froze)
-    );
+    cluster.visitors.assert_all_served_since(Duration::ZERO);
+    let slow = slow_percent(cluster, froze);
+    assert!(slow <= 1.0, "{slow} %");
 
     cluster.set_node(0, NodeCondition::Up);
     wait_for_response_of(cluster, 0, 5 * SECOND);
@@ -281,8 +279,9 @@ fn a_stream_without_events_shows_that_a_node_no_longer_hangs(context: &mut CaseC
     assert_eq!(local_state(cluster, 0, 0), "ejected");
 
     cluster.pages.set(0, CHECKOUT.1, Page::SilentStream);
+    cluster.run_for(SECOND);
     // Only new requests of clients follow each other that soon: there is one copy every two seconds.
-    cluster.wait_until("requests to the node", 5 * SECOND, |cluster| {
+    cluster.wait_until("requests to the node", 4 * SECOND, |cluster| {
         count_requests(cluster, 0, cluster.now() - SECOND) >= 3
     });
 }

@@ -22,16 +22,18 @@ pub(in crate::simulation) const CASES: &[Case] = &[
         check_outage(context, &Outage::of_site(FILES, set_web_root));
     }),
     ("all nodes die", |context| {
-        check_outage(context, &Outage::of_site(SHOP, set_shop_dead));
+        check_outage(
+            context,
+            &Outage::of_site(SHOP, set_shop_dead).warns_of(&["errors", "node_down"]),
+        );
     }),
     ("all nodes respond with 500", |context| {
-        check_outage(context, &Outage::of_site(SHOP, set_shop_failing));
+        check_outage(context, &Outage::of_site(SHOP, set_shop_failing).warns_of(&["errors"]));
     }),
     ("a region responds with 500", |context| {
         let mut outage = Outage::of_site(WORLD, set_region_failing).only_at(Vec::new());
         // With few requests, their move to another region takes so long that it is an outage.
         outage.rate = 20.0;
-        outage.warnings = &[];
         check_outage(context, &outage);
     }),
     ("a firewall blocks the trunks", |context| {
@@ -43,7 +45,7 @@ pub(in crate::simulation) const CASES: &[Case] = &[
     ("a server dies", |context| {
         let mut outage = Outage::of_site(MOVING, set_server_dead).only_at(Vec::new());
         outage.name = "host-a";
-        check_outage(context, &outage);
+        check_outage(context, &outage.warns_of(&["errors"]));
     }),
     (
         "a maintenance",
@@ -103,12 +105,16 @@ impl Outage {
             peers: PEERS.to_vec(),
             name: site,
             rate: 2.0,
-            warnings: &["errors", "node_down"],
+            warnings: &[],
         }
     }
 
     fn only_at(self, peers: Vec<usize>) -> Self {
         Self { peers, ..self }
+    }
+
+    fn warns_of(self, warnings: &'static [&'static str]) -> Self {
+        Self { warnings, ..self }
     }
 
     /// Returns the notifications about it, without the further warnings.
@@ -323,6 +329,13 @@ fn check_outage(context: &mut CaseContext<'_>, outage: &Outage) {
     );
 }
 
+fn assert_that_a_balancer_in_front_keeps_all_peers(cluster: &mut Installation<'_>) {
+    for (peer, _) in cluster.health_reports() {
+        let (status, _) = cluster.call(peer, "GET", "/health", &Value::Null);
+        assert_eq!(status, 200, "the health check of peer {peer}");
+    }
+}
+
 /// Waits until all peers and the receiver know of an outage that has just begun.
 fn wait_for_reports(cluster: &mut Installation<'_>, outage: &Outage) {
     let began = cluster.now();
@@ -333,11 +346,15 @@ fn wait_for_reports(cluster: &mut Installation<'_>, outage: &Outage) {
     };
     let named_within = if outage.site == FILES { 10 * SECOND } else { limit };
     cluster.wait_until("all peers to name it", named_within, |cluster| {
+        assert_that_a_balancer_in_front_keeps_all_peers(cluster);
         cluster.do_all_report(outage.name)
     });
 
     let left = (began + limit).saturating_sub(cluster.now());
-    let notified = cluster.wait_for("the notification", left, |cluster| outage.notifications(cluster).pop());
+    let notified = cluster.wait_for("the notification", left, |cluster| {
+        assert_that_a_balancer_in_front_keeps_all_peers(cluster);
+        outage.notifications(cluster).pop()
+    });
     cluster.record(&format!(
         "{} ms after the fault: {}",
         (notified.at - began).as_millis(),
@@ -351,11 +368,10 @@ fn check_reports(cluster: &mut Installation<'_>, outage: &Outage) {
     let expected = outage.peers.iter().map(|peer| (url(outage.site), *peer)).collect();
     assert_eq!(failing_visits(cluster), expected, "{known}");
     assert!(cluster.do_all_report(outage.name), "{known}");
+    assert_that_a_balancer_in_front_keeps_all_peers(cluster);
 
     let is_served_nowhere = cluster.peers.running().all(|peer| outage.peers.contains(&peer));
     for (peer, report) in cluster.health_reports() {
-        let (status, _) = cluster.call(peer, "GET", "/health", &Value::Null);
-        assert_eq!(status, 200, "a balancer in front has to keep all peers");
         if !outage.peers.contains(&peer) {
             let is_named = |affected: &usize| report.to_string().contains(peer_id(*affected).as_str());
             assert!(
@@ -380,9 +396,15 @@ fn a_maintenance_during_which_a_folder_and_an_app_are_replaced_notifies_nobody(c
         cluster.succeed(2, "PUT", path, &json!({ "duration": "10m" }));
     }
     cluster.run_for(SECOND);
+    let began = cluster.now();
 
     set_web_root(cluster, &PEERS, true);
     cluster.run_for(NOTIFIED_AFTER);
+    for site in [FILES, SHOP] {
+        let visits = cluster.visitors.since(began).filter(|visit| visit.url == url(site));
+        let statuses: BTreeSet<_> = visits.map(|visit| visit.status).collect();
+        assert_eq!(statuses, [Some(503)].into(), "{site}");
+    }
     assert!(cluster.is_healthy(), "{}", cluster.describe());
     set_dead(cluster, &SHOP_NODES, true);
     cluster.wait_until("the stopped app", REPORTED_WITHIN, |cluster| !cluster.is_healthy());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::Request;
 use tokio::sync::oneshot;
 
+use super::SECOND;
 use super::pages::NODE_HEADER;
 use crate::simulation::bodies::whole_body;
 use crate::simulation::clients::{ClientOutcome, ConnectionUse, HttpClients};
@@ -46,6 +47,8 @@ pub(super) struct Visitors {
     regular: Vec<Visitor>,
     pending: Vec<(Visit, oneshot::Receiver<ClientOutcome>)>,
     ended: Vec<Visit>,
+    /// The time of the last step.
+    now: Duration,
 }
 
 impl Visitors {
@@ -82,6 +85,7 @@ impl Visitors {
 
     /// Sends the requests that are due, and records those that have ended.
     pub(super) fn step(&mut self, clients: &HttpClients, now: Duration) {
+        self.now = now;
         let mut due = Vec::new();
         for visitor in &mut self.regular {
             while visitor.next_at <= now {
@@ -121,11 +125,15 @@ impl Visitors {
         self.since(since).filter(is_from_node).count()
     }
 
-    /// Asserts that there are such requests, and that all were served.
+    /// Asserts that there are such requests, that all were served, and that no other has waited for over a second.
     #[track_caller]
     pub(super) fn assert_all_served_since(&self, since: Duration) {
         assert!(self.since(since).next().is_some(), "no request has ended");
         let failed: Vec<&Visit> = self.since(since).filter(|visit| !visit.is_served()).take(5).collect();
         assert!(failed.is_empty(), "{failed:#?}");
+
+        let mut pending = self.pending.iter().map(|(visit, _)| visit);
+        let hanging = pending.find(|visit| visit.began >= since && visit.began + SECOND < self.now);
+        assert!(hanging.is_none(), "no response yet: {hanging:#?}");
     }
 }

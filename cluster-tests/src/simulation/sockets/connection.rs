@@ -242,13 +242,19 @@ impl TcpConnection {
         self.end_mut(side).aborts_on_close = true;
     }
 
-    /// Closes an end. Like Linux, it resets the connection if bytes are unread, and discards those that it has not sent.
+    /// Closes an end. Like Linux, it resets the connection if bytes are unread, and discards those that a cut path
+    /// has held back.
     pub(super) fn close(&mut self, side: TcpSide, paths: &Paths) {
+        let is_path_open = paths.is_open(self.address(side), self.address(side.other()));
         let end = self.end_mut(side);
         match end.state {
             EndState::Closed => {}
             EndState::Open if end.aborts_on_close || !end.received.is_empty() => {
-                self.forget(side);
+                end.state = EndState::Closed;
+                end.received.clear();
+                if !is_path_open {
+                    end.outgoing.clear();
+                }
                 self.send(side, TcpSegment::Reset, paths);
             }
             EndState::Open => {

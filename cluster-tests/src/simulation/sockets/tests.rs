@@ -83,8 +83,6 @@ async fn a_half_closed_connection_carries_more_than_its_buffers_hold() {
 async fn a_reset_is_reported_once_and_after_the_bytes_that_came_before() {
     with_kernel_and_model(async |mut client, mut server| {
         server.write_all(b"a").await.unwrap();
-        client.write_all(b"b").await.unwrap();
-        server.read_u8().await.unwrap();
         server.abort_on_close();
         drop(server);
 

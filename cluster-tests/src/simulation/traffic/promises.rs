@@ -29,7 +29,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 type Promise = fn(&mut TrafficCluster<'_>) -> Result<(), Violation>;
 
-const PROMISES: [(&str, Promise); 11] = [
+const PROMISES: [(&str, Promise); 12] = [
     ("a node dies", only_the_posts_at_a_node_fail_when_it_dies),
     ("a node freezes", |cluster| {
         a_silent_node_is_left_within_a_second(cluster, NodeCondition::Frozen)
@@ -43,6 +43,7 @@ const PROMISES: [(&str, Promise); 11] = [
     ("the only node is unplugged", the_connect_timeout_ends_a_request),
     ("the only node is full", requests_wait_in_order_until_the_queue_timeout),
     ("a node is drained", a_drain_ends_requests_only_at_its_deadline),
+    ("a path is long", the_first_carried_requests_take_one_round_trip),
     ("a path stalls", carried_requests_survive_a_stall),
     ("a path is cut", carried_requests_wait_for_ten_seconds_of_silence),
 ];
@@ -191,6 +192,20 @@ fn a_drain_ends_requests_only_at_its_deadline(cluster: &mut TrafficCluster<'_>) 
     // A peer counts the time from the moment at which it learns of the drain.
     let deadline = PROMPT + 2 * SECOND;
     cluster.expect_end_between(long, StatusCode::GATEWAY_TIMEOUT, deadline, deadline + known_after)
+}
+
+fn the_first_carried_requests_take_one_round_trip(cluster: &mut TrafficCluster<'_>) -> Result<(), Violation> {
+    let round_trip = Duration::from_millis(150);
+    for peer in NORTH_PEERS {
+        cluster.peers.set_distance(peer, HOME_PEER, round_trip);
+    }
+    cluster.run_for(2 * SECOND)?;
+
+    for peer in NORTH_PEERS {
+        let number = cluster.send(peer, Order::post(TargetPool::Home, Duration::ZERO));
+        cluster.expect_end(number, StatusCode::OK, round_trip)?;
+    }
+    Ok(())
 }
 
 fn carried_requests_survive_a_stall(cluster: &mut TrafficCluster<'_>) -> Result<(), Violation> {

@@ -140,10 +140,10 @@ impl FaultyRun<'_> {
     }
 }
 
-/// Returns true if the peer of a request has started again. If it had lost power, nothing tells a client that only
-/// waits. In all other cases, a peer has to respond.
+/// Returns true if the peer of a request has lost power, after which nothing tells a client that only waits. In all
+/// other cases, a peer has to respond, or its kernel ends the connection.
 fn may_never_end(cluster: &TrafficCluster<'_>, sent: &SentOrder) -> bool {
-    cluster.peers.has_started_since(sent.peer, sent.began)
+    cluster.peers.has_lost_power_since(sent.peer, sent.began)
 }
 
 fn random_order(rng: &mut Rng) -> Order {
