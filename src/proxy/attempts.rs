@@ -460,6 +460,18 @@ mod tests {
     }
 
     #[test]
+    fn a_retry_after_silence_uses_up_a_retry() {
+        let view = view(1, "UUU");
+        let (name, mut attempts) = ("web".parse().unwrap(), Attempts::default());
+        let picked = view.pick_node(&pick_request(&name), attempts.nodes(), &mut Rng::from_seed(1));
+        let silent = picked.unwrap();
+        assert!(attempts.has_retry_left(silent.pool()));
+
+        attempts.record_retry_after_silence(&silent, silent.pool().live.try_retry().unwrap());
+        assert!(!attempts.has_retry_left(silent.pool()));
+    }
+
+    #[test]
     fn free_attempts_end_after_a_time_limit() {
         let nodes = "U".repeat(60);
         for (timeout_s, retries, expected) in [(3, 2, 7), (3, 0, 5), (11, 2, 4), (1, 1, 12)] {

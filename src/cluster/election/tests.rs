@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evenkeel_core::model::{
-    ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Preset, Revision, Term, ValueHash,
+    ClusterId, Electors, EntryHeader, EntryId, MinElectionTimeout, PeerId, Preset, Revision, Term, ValueHash,
 };
 use evenkeel_core::sys::{self, Rng};
 
@@ -269,6 +269,69 @@ fn heartbeat(from: &str, term: Term, number: u64) -> Event {
             content,
         },
     }
+}
+
+/// Returns a message of a peer in the cluster of [`samples::full_ballot`].
+fn message_from(from: &str, term: Term, content: Message) -> Event {
+    let cluster = samples::full_ballot().accepted.map(|entry| entry.cluster);
+    Event::Received {
+        from: from.parse().unwrap(),
+        message: ElectionMessage {
+            cluster,
+            electors: None,
+            term,
+            content,
+        },
+    }
+}
+
+/// A value of an earlier term was never committed if a later leader did not have it, however high its revision is.
+#[test]
+fn a_voter_compares_the_terms_of_values_before_their_revisions() {
+    // The voter has revision 12 of term 7.
+    for (stamp, revision, expected) in [
+        (6, 13, VoteResult::Refused),
+        (7, 11, VoteResult::Refused),
+        (7, 12, VoteResult::Granted),
+        (8, 11, VoteResult::Granted),
+    ] {
+        let ballot = samples::full_ballot();
+        let campaign_term = ballot.term.next().unwrap();
+        let mut voter = TestPeer::new("a", ballot);
+        let request = Message::VoteRequest {
+            run_id: 1,
+            phase: VotePhase::Vote,
+            campaign_term,
+            newest: EntryId {
+                stamp: Term::new(stamp).unwrap(),
+                revision: Revision::new(revision).unwrap(),
+            },
+        };
+
+        let outputs = voter.handle_and_persist(1_000, message_from("c", campaign_term, request));
+        let result = outputs.iter().find_map(|output| match output {
+            Output::Send { message, .. } => match message.content {
+                Message::VoteResponse { result, .. } => Some(result),
+                _ => None,
+            },
+            _ => None,
+        });
+        assert_eq!(result, Some(expected), "revision {revision} of term {stamp}");
+    }
+}
+
+/// The same peer may lead again by the time that its resignation arrives, and then relies on the withheld votes.
+#[test]
+fn a_resignation_from_an_earlier_term_frees_no_vote() {
+    let ballot = samples::full_ballot();
+    let (earlier, term) = (ballot.term, ballot.term.next().unwrap());
+    let mut follower = TestPeer::new("a", ballot);
+    follower.handle_and_persist(1_000, heartbeat("b", term, 1));
+
+    follower.handle_and_persist(1, message_from("b", earlier, Message::Resign));
+    assert!(follower.machine.withholds_votes_for_ms(follower.now).is_some());
+    follower.handle_and_persist(1, message_from("b", term, Message::Resign));
+    assert_eq!(follower.machine.withholds_votes_for_ms(follower.now), None);
 }
 
 fn count_fetches(outputs: &[Output]) -> usize {

@@ -190,6 +190,16 @@ mod tests {
         assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);
     }
 
+    /// A peer that took such a file for a missing one would forget its vote, and could vote twice.
+    #[test]
+    fn a_file_that_cannot_be_opened_is_not_a_missing_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = DurableFile::new(folder.path(), "ballot", 8);
+        // Unlike a lack of permissions, a loop of links also stops root.
+        symlink("ballot", file.path()).unwrap();
+        assert!(matches!(file.read(), Err(DurableError::Read { .. })));
+    }
+
     #[test]
     fn many_files_are_replaced_together_or_not_at_all() {
         let folder = tempfile::tempdir().unwrap();

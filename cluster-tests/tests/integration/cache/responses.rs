@@ -112,6 +112,7 @@ fn each_client_gets_its_own_encoding_of_one_stored_page() {
 fn a_successful_change_of_a_page_removes_it() {
     let origin = Origin::start(|call| match call.head.method() {
         "DELETE" => call.respond(403, "", ""),
+        "PUT" => call.respond(303, "Location: /a", ""),
         _ => call.respond(200, ONE_MINUTE, call.number.to_string()),
     });
     let peer = start_peer(&origin, "cache = true");
@@ -124,6 +125,10 @@ fn a_successful_change_of_a_page_removes_it() {
         "method: 3"
     );
     assert_eq!(summary(&get(&peer, "/a", "")), "miss: 4");
+
+    // A form usually responds with a redirect to the page that it has changed.
+    finish(begin(&peer, "PUT /a", "Content-Length: 0"));
+    assert_eq!(summary(&get(&peer, "/a", "")), "miss: 6");
 }
 
 #[test]

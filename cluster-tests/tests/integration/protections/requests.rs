@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use cluster_tests::form_browser::basic_authorization;
 use cluster_tests::node::{Behavior, TestNode, Then};
 
 use super::{get, start};
@@ -172,6 +173,42 @@ fn a_rewrite_leads_around_no_protection() {
         explanation.contains("shop.test_team__login requires a login"),
         "{explanation}"
     );
+}
+
+#[test]
+fn the_login_of_a_site_does_not_replace_the_stricter_one_of_a_path() {
+    let web = TestNode::start("web");
+    let peer = start(&format!(
+        r"
+        [[site]]
+        host = 'shop.test'
+        https = true
+        nodes = ['{web}']
+        login.users = ['ada', 'bob']
+        path = [
+            {{ path = '/team', login.users = 'ada' }},
+            {{ path = '/old', rewrite = {{ prefix = '/old/', to = '/' }} }},
+        ]
+        ",
+        web = web.address(),
+    ));
+    for user in ["ada", "bob"] {
+        let output = peer.users(&["set", user], "correct horse\n");
+        assert!(output.status.success(), "{}", output.err);
+    }
+    let is_served = |user, path| {
+        let credentials = basic_authorization(user, "correct horse") + "\r\n";
+        get(&peer, "shop.test", path, &credentials).status == 200
+    };
+
+    assert!(is_served("bob", "/cart") && is_served("bob", "/old/cart"));
+    for path in ["/team/list", "/TEAM/list", "/old/team/list"] {
+        assert_eq!(
+            (is_served("ada", path), is_served("bob", path)),
+            (true, false),
+            "{path}"
+        );
+    }
 }
 
 #[test]

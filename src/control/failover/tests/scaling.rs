@@ -1,12 +1,15 @@
 use std::time::Duration;
 
 use evenkeel_cluster::catalog::{CatalogChange, ShiftChange};
-use evenkeel_core::model::{PlanOutcome, PlanStep, ShiftKind};
+use evenkeel_core::model::{PlanKind, PlanOutcome, PlanStep, ShiftKind};
 use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
+use crate::failover::constraint::{PlanProposal, find_violation};
+use crate::failover::lost_nodes::LostNodes;
 use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
+use crate::failover::trigger::VERDICT_DOWN;
 
 fn start_world(scaling: &Value) -> World {
     World::new(&catalog(scaling))
@@ -371,9 +374,7 @@ fn count_stops(world: &World) -> usize {
         .count()
 }
 
-#[test]
-fn a_shifted_region_is_not_scaled_in() {
-    let mut world = start_scaled_world(&json!({ "driver": "vpn" }));
+fn begin_shift(world: &mut World) {
     let begin = ShiftChange::Begin {
         region: "us".parse().unwrap(),
         kind: ShiftKind::Operator,
@@ -383,15 +384,52 @@ fn a_shifted_region_is_not_scaled_in() {
         why: String::new(),
     };
     world.write(CatalogChange::Shift(begin)).unwrap();
+}
+
+fn end_shift(world: &mut World) {
+    let end = ShiftChange::End {
+        region: "us".parse().unwrap(),
+        begun: None,
+    };
+    world.write(CatalogChange::Shift(end)).unwrap();
+}
+
+/// Scaling requests no stop during a shift. This is for a shift that begins after the request.
+#[test]
+fn a_shift_forbids_a_requested_stop_unless_the_node_is_down() {
+    let mut world = start_scaled_world(&json!({ "driver": "vpn" }));
+    let started = world.node_ids()[1].parse().unwrap();
+    let violated_constraint = |world: &mut World, trigger| {
+        world.with_facts(|_, facts, _| {
+            let pool = &facts.catalog.pools()[0];
+            let stop = PlanProposal {
+                plan: PlanKind::Stop,
+                node: Some(&started),
+                pool,
+                region: &"us".parse().unwrap(),
+                driver: pool.scaling.as_ref().map(|scaling| &scaling.driver),
+                trigger,
+                ignores_limits: true,
+                lost: &LostNodes::default(),
+            };
+            find_violation(&stop, facts).map(|violation| violation.constraint)
+        })
+    };
+    assert_eq!(violated_constraint(&mut world, "load_low"), None);
+
+    begin_shift(&mut world);
+    assert_eq!(violated_constraint(&mut world, "load_low"), Some("region_is_whole"));
+    assert_eq!(violated_constraint(&mut world, VERDICT_DOWN), None);
+}
+
+#[test]
+fn a_shifted_region_is_not_scaled_in() {
+    let mut world = start_scaled_world(&json!({ "driver": "vpn" }));
+    begin_shift(&mut world);
     set_connections(&mut world, 0);
     world.run(Duration::from_secs(1_800));
     assert_eq!(count_stops(&world), 0);
-    world
-        .write(CatalogChange::Shift(ShiftChange::End {
-            region: "us".parse().unwrap(),
-            begun: None,
-        }))
-        .unwrap();
+    end_shift(&mut world);
     world.run(Duration::from_secs(290));
     assert_eq!(count_stops(&world), 0, "the load must be low for 300 s");
     world.until("the started node is stopped", |world| world.node_ids().len() == 1);
@@ -702,6 +740,19 @@ fn a_node_that_is_down_for_good_makes_room_for_another_one() {
     set_connections(&mut world, 70);
     world.run(Duration::from_secs(3_600));
     assert_eq!(ended_plans(&world).len(), 3, "a node that works was replaced");
+}
+
+#[test]
+fn a_node_that_is_down_stays_if_the_only_other_server_is_blacklisted() {
+    let mut world = start_world_with_dead_node();
+    let blacklist = CatalogChange::Blacklist {
+        server: "s-1".parse().unwrap(),
+        duration_ms: None,
+        reason: String::new(),
+    };
+    world.write(blacklist).unwrap();
+    world.run(Duration::from_secs(600));
+    assert_eq!(ended_plans(&world), ["start"], "no other node could take its place");
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl World {
         !self.dead.contains(address) && !self.deaf.contains(address) && !self.ended.contains(address)
     }
 
-    fn with_facts<T>(&mut self, use_facts: impl FnOnce(&mut Machine, &Facts<'_>, Instant) -> T) -> T {
+    pub(super) fn with_facts<T>(&mut self, use_facts: impl FnOnce(&mut Machine, &Facts<'_>, Instant) -> T) -> T {
         let mut machine = std::mem::take(&mut self.machine);
         let result = self.facts_for(&mut machine, use_facts);
         self.machine = machine;

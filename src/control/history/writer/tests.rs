@@ -310,6 +310,29 @@ fn failed_writes_are_reported_once_and_retried_without_loss() {
 }
 
 #[test]
+fn an_event_after_the_last_tick_is_stored_when_the_writer_closes() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut writer, _, events) = start_writer(folder.path(), Retention::default());
+    writer.tick(sys::now(), START_MS);
+    events.push(Event {
+        id: "last".to_owned(),
+        at_ms: START_MS + 1,
+        peer: "ams-1".parse().unwrap(),
+        happened: EventKind::HistoryBack { dropped: 0 },
+    });
+    writer.close(START_MS + 2);
+
+    let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
+    writer.tick(sys::now(), START_MS + MINUTE);
+    let query = HistoryQuery {
+        what: HistoryKind::Events,
+        ..HistoryQuery::all_samples(0..u64::MAX)
+    };
+    let stored = reader::read_events(&store, &query).unwrap().items;
+    assert_eq!(Vec::from_iter(stored.iter().map(|event| event.id.as_str())), ["last"]);
+}
+
+#[test]
 fn the_uptime_of_a_report_does_not_depend_on_where_hours_begin() {
     let folder = tempfile::tempdir().unwrap();
     let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
