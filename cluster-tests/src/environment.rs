@@ -11,12 +11,16 @@ pub fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name)
 }
 
+fn is_on(name: &str) -> bool {
+    variable(name).is_some_and(|value| !value.is_empty() && value != "0")
+}
+
 /// Returns whether tests run for hours instead of minutes (`EVENKEEL_SOAK=1`).
 pub fn is_soak() -> bool {
-    variable("EVENKEEL_SOAK").is_some_and(|value| !value.is_empty())
+    is_on("EVENKEEL_SOAK")
 }
 
 /// Returns whether tests allow only the promised times (`EVENKEEL_TEST_EXACT_TIMES=1`).
 pub(crate) fn has_exact_times() -> bool {
-    variable("EVENKEEL_TEST_EXACT_TIMES").is_some_and(|value| !value.is_empty())
+    is_on("EVENKEEL_TEST_EXACT_TIMES")
 }

@@ -13,7 +13,7 @@ use cluster_tests::report;
 use cluster_tests::simulation::Violation;
 use cluster_tests::simulation::scenario::{Plan, Scenario, simulate};
 use cluster_tests::simulation::system;
-use cluster_tests::simulation::trace::Trace;
+use cluster_tests::simulation::trace::{Trace, print_line};
 use evenkeel_core::telemetry::log;
 
 #[derive(Parser)]
@@ -23,9 +23,11 @@ struct Arguments {
     #[arg(long, default_value = "0x51", value_parser = seed)]
     seed: u64,
     /// Number of peers, at least 2.
+    #[arg(default_value_if("scenario", "transient-peers", "9"))]
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..=120))]
     peers: u16,
     /// Number of nodes.
+    #[arg(default_value_if("scenario", "many-sites", "300"))]
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     nodes: u16,
     /// Duration in virtual minutes.
@@ -51,14 +53,15 @@ fn seed(text: &str) -> Result<u64, std::num::ParseIntError> {
 }
 
 fn minutes(text: &str) -> Result<f64, &'static str> {
-    let minutes = text.parse().ok().filter(|minutes| (0.01..=10_000.0).contains(minutes));
-    minutes.ok_or("use a number from 0.01 to 10000")
+    let minutes = text.parse().ok().filter(|minutes| (0.02..=10_000.0).contains(minutes));
+    minutes.ok_or("use a number from 0.02 to 10000")
 }
 
 /// Runs the scenario in a new process, or each of its selected cases in one. So a case gets the same random numbers
 /// whether others run or not. Returns true if all have succeeded.
 fn run_in_new_processes(arguments: &Arguments) -> Result<bool, String> {
     let run = |more_arguments: &[&str]| match system::run_again_fixed(arguments.seed, more_arguments) {
+        Ok(status) if status.code().is_none() => Err(format!("the simulation has not finished: {status}")),
         Ok(status) => Ok(status.success()),
         Err(error) => Err(format!("cannot start the simulation: {error}")),
     };
@@ -101,23 +104,6 @@ fn forbid_panics(run: impl FnOnce() -> Result<u64, Violation>) -> Result<u64, Vi
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if !system::is_fixed() {
-        return match run_in_new_processes(&arguments) {
-            Ok(true) => ExitCode::SUCCESS,
-            Ok(false) => ExitCode::FAILURE,
-            Err(error) => {
-                report::print_error(&error);
-                ExitCode::FAILURE
-            }
-        };
-    }
-    if arguments.log {
-        let settings = log::LogSettings {
-            level: log::LogLevel::Debug,
-            ..log::LogSettings::default()
-        };
-        log::init(&settings).expect("the log is initialized only once");
-    }
     let plan = Plan {
         seed: arguments.seed,
         peers: usize::from(arguments.peers),
@@ -126,9 +112,29 @@ fn main() -> ExitCode {
         scenario: arguments.scenario,
         case: arguments.case.clone(),
     };
+
+    if !system::is_fixed() {
+        return match plan.check_size().and_then(|()| run_in_new_processes(&arguments)) {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::FAILURE,
+            Err(error) => {
+                report::print_error(&error);
+                ExitCode::FAILURE
+            }
+        };
+    }
+
+    system::end_with_parent();
+    if arguments.log {
+        let settings = log::LogSettings {
+            level: log::LogLevel::Debug,
+            ..log::LogSettings::default()
+        };
+        log::init(&settings).expect("the log is initialized only once");
+    }
     match forbid_panics(|| simulate(&plan, &mut Trace::new(arguments.quiet))) {
         Ok(number) => {
-            report::line(&format!("trace {number:#018x}"));
+            print_line(&format!("trace {number:#018x}"));
             ExitCode::SUCCESS
         }
         Err(violation) => {

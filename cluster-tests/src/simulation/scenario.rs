@@ -94,6 +94,24 @@ pub struct Plan {
     pub case: Option<String>,
 }
 
+impl Plan {
+    /// Returns an error with a hint if the scenario is too small to show what it checks.
+    pub fn check_size(&self) -> Result<(), String> {
+        let (flag, value, least) = match self.scenario {
+            Scenario::TransientPeers => ("--peers", self.peers, transient_peers::PEERS_MIN),
+            // A peer that observes fewer nodes is never doubtful.
+            Scenario::Doubtful => ("--nodes", self.nodes, 3),
+            // Up to 20 sites have alerts of their own.
+            Scenario::ManySites => ("--nodes", self.nodes, 21),
+            _ => return Ok(()),
+        };
+        if value < least {
+            return Err(format!("this scenario is too small; use {flag} {least} or more"));
+        }
+        Ok(())
+    }
+}
+
 impl Scenario {
     /// Returns the names of its cases. Most scenarios have none.
     pub fn case_names(self) -> Vec<&'static str> {

@@ -7,6 +7,8 @@
 use std::io;
 use std::process::{Command, ExitStatus};
 
+use rustix::process::{Signal, set_parent_process_death_signal};
+
 use crate::environment::variable;
 
 const SOURCE: &str = include_str!("system.c");
@@ -22,6 +24,11 @@ pub fn is_fixed() -> bool {
         "cannot load system.so; set TMPDIR to a folder that allows programs"
     );
     is_second_run
+}
+
+/// Makes this process end with the one that has started it. A long simulation would otherwise go on unnoticed.
+pub fn end_with_parent() {
+    set_parent_process_death_signal(Some(Signal::KILL)).expect("Linux has this setting");
 }
 
 /// Runs this program again with a deterministic system, and with `more_arguments` after its own. Returns its exit status.

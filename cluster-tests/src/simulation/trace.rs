@@ -2,11 +2,10 @@
 
 use std::fmt::Display;
 use std::hash::Hasher;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use xxhash_rust::xxh3::Xxh3Default;
-
-use crate::report;
 
 /// A log of events that hashes and prints each line.
 #[derive(Default)]
@@ -30,7 +29,7 @@ impl Trace {
         self.hash.write(line.as_bytes());
         self.hash.write_u8(b'\n');
         if !self.is_quiet {
-            report::line(&line);
+            print_line(&line);
         }
     }
 
@@ -38,7 +37,7 @@ impl Trace {
     pub fn figure(&mut self, name: &str, value: &impl Display) {
         let line = format!("{name}: {value}");
         self.hash.write(line.as_bytes());
-        report::line(&line);
+        print_line(&line);
     }
 
     /// Returns the hash of the trace combined with `more`.
@@ -46,5 +45,16 @@ impl Trace {
         let mut hash = self.hash.clone();
         hash.write_u64(more);
         hash.finish()
+    }
+}
+
+/// Prints a line, or ends the simulation if nobody reads it any more, as after `| head`.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the parent process removes the files of a simulation"
+)]
+pub fn print_line(line: &str) {
+    if writeln!(io::stdout(), "{line}").is_err() {
+        std::process::exit(1);
     }
 }

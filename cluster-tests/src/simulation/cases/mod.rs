@@ -36,7 +36,7 @@ pub(super) struct CaseContext<'t> {
 
 /// Runs a case, records it in the trace, and returns the hash of the trace.
 pub(super) fn simulate((name, run_case): &Case, plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
-    trace.event(Duration::ZERO, &format_args!("-- {name}"));
+    trace.figure("case", name);
     let rng = Rng::from_seed(plan.seed);
     let mut context = CaseContext { plan, rng, trace };
     match catch_unwind(AssertUnwindSafe(|| run_case(&mut context))) {

@@ -27,7 +27,8 @@ use super::scenario::Plan;
 use super::setup::{SEEDS, Setup, peer_id};
 use super::trace::Trace;
 
-const PROGRAMS_MIN: usize = 4;
+/// The ordinary peers, and four programs.
+pub(super) const PEERS_MIN: usize = SEEDS + 4;
 /// Number of hosts without a program, so that a new id may or may not have the address of an old one.
 const SPARE_HOSTS: usize = 3;
 /// Largest cluster that may have the preset `lan`, which gossips ten times as often.
@@ -87,13 +88,6 @@ impl fmt::Display for ActivityTally {
 
 /// Runs a simulation, records it in the trace, and returns the hash of the trace.
 pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
-    let peers_min = SEEDS + PROGRAMS_MIN;
-    if plan.peers < peers_min {
-        return Err(Violation(format!(
-            "the scenario has too few programs; use --peers {peers_min} or more"
-        )));
-    }
-
     let mut cluster = ProgramCluster::new(plan, trace);
     cluster.start_all(plan.peers)?;
     cluster.run_with_faults(plan)?;
