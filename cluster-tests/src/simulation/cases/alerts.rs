@@ -26,6 +26,8 @@ pub(in crate::simulation) const CASES: &[Case] = &[
 const DOWN_FOR: Duration = Duration::from_secs(5);
 const CLEAR_AFTER: Duration = Duration::from_secs(5);
 const NO_LEADER_FOR: Duration = Duration::from_secs(15);
+/// The first pause after a failed notification. The next evaluation of the alerts sends it again.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Time that the checks, the leader and gossip may add to one of these timers.
 const DELAY: Duration = Duration::from_secs(3);
 
@@ -135,7 +137,7 @@ fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow(context: &mut CaseC
     );
 
     cluster.set_node(RECEIVER, NodeCondition::Up);
-    wait_for_states(cluster, "no_leader", &["raised"], DELAY);
+    wait_for_states(cluster, "no_leader", &["raised"], RETRY_PAUSE + DELAY);
 
     // The peer that sent this notification has to send the next one too, although it restarts in between.
     cluster.run_for(SECOND);

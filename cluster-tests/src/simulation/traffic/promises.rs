@@ -25,6 +25,8 @@ const BUSY_NODE: usize = WEB_NODES.end - 1;
 const TRAVEL_TIME: Duration = Duration::from_millis(25);
 /// The longest time for a request that meets no obstacle, or is retried once without a wait.
 const PROMPT: Duration = Duration::from_millis(150);
+/// The longest pause before a request that has reached a node is sent to another.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(250);
 const SECOND: Duration = Duration::from_secs(1);
 
 type Promise = fn(&mut TrafficCluster<'_>) -> Result<(), Violation>;
@@ -79,8 +81,14 @@ fn only_the_posts_at_a_node_fail_when_it_dies(cluster: &mut TrafficCluster<'_>) 
     cluster.send_load(&PEERS, TargetPool::Web, SECOND)?;
 
     cluster.check_each_request(|ended| {
-        let may_have_arrived = ended.sent.order.method == Method::POST && ended.sent.began <= died;
-        ended.took <= PROMPT && (ended.is_served() || may_have_arrived)
+        let may_have_arrived = ended.sent.began <= died;
+        let limit = if may_have_arrived {
+            PROMPT + RETRY_PAUSE_MAX
+        } else {
+            PROMPT
+        };
+        let may_fail = may_have_arrived && ended.sent.order.method == Method::POST;
+        ended.took <= limit && (ended.is_served() || may_fail)
     })
 }
 
