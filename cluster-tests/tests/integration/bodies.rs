@@ -145,6 +145,8 @@ fn large_bodies_do_not_increase_memory() {
     for chunked in [false, true] {
         // Without optimization, the digest of an upload can take longer than the peer keeps an idle connection.
         let mut client = setup.connect();
+        // The node gets a stored upload only after its end, and digests all of it while the client waits.
+        client.set_timeout(Duration::from_secs(120));
         let framing = if chunked { "chunked" } else { "bytes" };
         let began = sys::now();
         download(&mut client, &format!("/{framing}/{size}"), size, || ());
