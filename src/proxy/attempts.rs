@@ -462,7 +462,8 @@ mod tests {
     #[test]
     fn a_retry_after_silence_uses_up_a_retry() {
         let view = view(1, "UUU");
-        let (name, mut attempts) = ("web".parse().unwrap(), Attempts::default());
+        let name = "web".parse().unwrap();
+        let mut attempts = Attempts::default();
         let picked = view.pick_node(&pick_request(&name), attempts.nodes(), &mut Rng::from_seed(1));
         let silent = picked.unwrap();
         assert!(attempts.has_retry_left(silent.pool()));

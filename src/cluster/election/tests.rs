@@ -251,24 +251,14 @@ fn next_of_sample(term: Term) -> EntryHeader {
 
 /// Returns a heartbeat that proposes this entry.
 fn heartbeat(from: &str, term: Term, number: u64) -> Event {
-    let entry = next_of_sample(term);
-    let (cluster, min_timeout) = (Some(entry.cluster), samples::full_ballot().min_timeout);
     let content = Message::Heartbeat {
         run_id: 1,
         number,
-        min_timeout,
-        proposed: Some(entry),
+        min_timeout: samples::full_ballot().min_timeout,
+        proposed: Some(next_of_sample(term)),
         committed: None,
     };
-    Event::Received {
-        from: from.parse().unwrap(),
-        message: ElectionMessage {
-            cluster,
-            electors: None,
-            term,
-            content,
-        },
-    }
+    message_from(from, term, content)
 }
 
 /// Returns a message of a peer in the cluster of [`samples::full_ballot`].
@@ -324,7 +314,8 @@ fn a_voter_compares_the_terms_of_values_before_their_revisions() {
 #[test]
 fn a_resignation_from_an_earlier_term_frees_no_vote() {
     let ballot = samples::full_ballot();
-    let (earlier, term) = (ballot.term, ballot.term.next().unwrap());
+    let earlier = ballot.term;
+    let term = earlier.next().unwrap();
     let mut follower = TestPeer::new("a", ballot);
     follower.handle_and_persist(1_000, heartbeat("b", term, 1));
 
