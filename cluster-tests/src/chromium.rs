@@ -73,16 +73,10 @@ impl Chromium {
         let program = need::program("chromium");
         let profile = tempfile::tempdir().expect("can create a temporary folder");
         need::root();
-        // Its dozens of threads would leave the peers no CPU time, and as root it raises their priority.
+        // As root it would raise the priority of its threads over that of the peers. With a lower priority than
+        // theirs, it would get almost no CPU time on a busy machine.
         let mut process = Command::new("setpriv")
-            .args([
-                "--bounding-set=-sys_nice",
-                "nice",
-                "--adjustment=5",
-                "sh",
-                "-c",
-                WITH_PIPES,
-            ])
+            .args(["--bounding-set=-sys_nice", "sh", "-c", WITH_PIPES])
             .arg(program)
             .args([
                 "--headless=new",

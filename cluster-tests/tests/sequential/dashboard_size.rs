@@ -10,7 +10,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::time_limit::{assert_in_time, is_exact};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::{network, report};
 use evenkeel::sys;
 
@@ -118,7 +118,7 @@ fn timed_pages_are_fast_with_thousands_of_nodes() {
 #[test]
 #[ignore = "system: needs chromium"]
 fn timed_the_first_view_is_small_and_fast() {
-    run_beside_others(|| {
+    run_alone(|| {
         let _isolation = network::isolate();
         let browser = Chromium::start();
         let peer = Peer::start(&Settings::one(
