@@ -1,4 +1,4 @@
-//! Reads memory, CPU time and open files of processes from `/proc`.
+//! Reads memory, CPU time and open files of processes, and the CPU time of the machine, from `/proc`.
 
 use std::fs;
 use std::time::Duration;
@@ -63,6 +63,46 @@ pub fn cpu_time_by_thread(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
             Duration::from_nanos(nanoseconds),
         ))
     })
+}
+
+/// The CPU time of all cores since the machine started, in the ticks of `/proc/stat`.
+#[derive(Clone, Copy, Debug)]
+pub struct MachineTicks {
+    cores: usize,
+    total: u64,
+    /// Time in which a core was idle, or ran a process with a low priority.
+    spare: u64,
+}
+
+impl MachineTicks {
+    /// Reads the current values.
+    pub fn read() -> Self {
+        Self::parse(&fs::read_to_string("/proc/stat").expect("can read the statistics of the kernel"))
+    }
+
+    fn parse(statistics: &str) -> Self {
+        // The first line has the sums of the lines of all cores.
+        let mut lines = statistics.lines().filter(|line| line.starts_with("cpu"));
+        let sums = lines.next().expect("the statistics have CPU times").split_whitespace();
+        let ticks = Vec::from_iter(sums.skip(1).map(|sum| sum.parse::<u64>().expect("ticks are a number")));
+        let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = ticks[..] else {
+            panic!("CPU times are missing in {statistics}");
+        };
+        let spare = nice + idle + iowait;
+        Self {
+            cores: lines.count(),
+            total: spare + user + system + irq + softirq + steal,
+            spare,
+        }
+    }
+
+    /// Returns the mean number of cores that a process with the usual priority could have had since `before`.
+    pub fn spare_cores_since(self, before: Self) -> f64 {
+        // proc(5): `iowait` can decrease.
+        let spare = self.spare.saturating_sub(before.spare);
+        let total = self.total.saturating_sub(before.total).max(1);
+        self.cores as f64 * spare as f64 / total as f64
+    }
 }
 
 /// Returns how often a thread has slept and woken up; 0 if it has ended.
@@ -136,5 +176,13 @@ mod tests {
             grown(after) < BYTES as u64 / 2,
             "from {before} to {after}: the reset must forget the freed memory"
         );
+    }
+
+    #[test]
+    fn idle_cores_and_those_with_work_of_a_low_priority_are_spare() {
+        let of_two_cores = |sums| MachineTicks::parse(&format!("cpu  {sums}\ncpu0 1\ncpu1 1\nintr 7\n"));
+        let before = of_two_cores("100 100 100 100 100 100 100 100 0 0");
+        let after = of_two_cores("140 110 120 110 105 105 105 105 0 0");
+        assert_eq!(after.spare_cores_since(before), 0.5);
     }
 }
