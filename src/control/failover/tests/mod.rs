@@ -8,6 +8,7 @@ mod fleet;
 mod lost_nodes;
 mod moves;
 mod regions;
+mod replacement;
 mod scaling;
 mod server_choice;
 mod server_pools;
