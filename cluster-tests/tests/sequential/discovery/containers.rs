@@ -143,8 +143,11 @@ fn follow_containers(kind: EngineKind) {
         &format!("from `run` until a container of {kind:?} is up at both peers"),
         format_args!("{took:.2?}"),
     );
-    let problems = cluster.json(0, "/api/v1/problems").to_string();
-    assert!(!problems.contains("pool_without_usable_nodes"), "{problems}");
+    // The other peer reported that problem until its first check passed, and its next report is on the way.
+    wait_until("the end of the pool's problem", || {
+        let problems = cluster.json(0, "/api/v1/problems").to_string();
+        !problems.contains("pool_without_usable_nodes")
+    });
     let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
     for (engine, name) in [
         (&first, "wiki-2"),
