@@ -276,7 +276,6 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
             .map(|attempt| (attempt.plan.kind.name(), attempt.outcome))
             .collect::<Vec<_>>()
     };
-    let (start, stop, done) = ("start", "stop", PlanOutcome::Done);
 
     let mut world = only_started(3);
     let slow = world.node_ids()[0].clone();
@@ -286,7 +285,8 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
         OperationResponse::Planned { .. }
     ));
     world.run(Duration::from_secs(30));
-    assert_eq!(plans(&world), [(start, done), (start, done), (stop, done)]);
+    let done = |kind| (kind, PlanOutcome::Done);
+    assert_eq!(plans(&world), ["start", "start", "stop"].map(done));
     assert!(
         world.node_ids().len() == 1 && world.node_ids()[0] != slow,
         "{:?}",
@@ -308,7 +308,8 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
     );
 
     for mut world in [only_started(1), World::new(&without_scaling())] {
-        let (slow, before) = (world.node_ids()[0].clone(), plans(&world).len());
+        let slow = world.node_ids()[0].clone();
+        let before = plans(&world).len();
         let OperationResponse::Refused(OperationError::Against { constraint, .. }) =
             run_failover_remedy(&mut world, &slow)
         else {
