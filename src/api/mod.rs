@@ -52,6 +52,7 @@ pub(crate) mod reload;
 pub(crate) mod reports;
 pub(crate) mod requests;
 pub(crate) mod restart;
+pub(crate) mod retirement;
 #[cfg(feature = "dashboard")]
 pub(crate) mod routes;
 pub(crate) mod server;

@@ -6,7 +6,7 @@ use super::operation::Endpoint;
 use super::{
     addresses, alerts, backup, bans, cache, catalog, certificates, compat, dns, election, events, explain, failover,
     health, history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reload,
-    reports, requests, restart, settings, sites, speed_tests, tokens, users,
+    reports, requests, restart, retirement, settings, sites, speed_tests, tokens, users,
 };
 
 /// Returns all operations of the API.
@@ -21,6 +21,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         restart::endpoints,
         election::endpoints,
         membership::endpoints,
+        retirement::endpoints,
         catalog::endpoints,
         backup::endpoints,
         sites::endpoints,

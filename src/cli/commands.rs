@@ -19,8 +19,8 @@ use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
     addresses, alerts, backup, bans, cache, catalog, certificates, election, events, explain, failover, health,
-    history, instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, settings,
-    sites, speed_tests, tokens, users,
+    history, instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, retirement,
+    settings, sites, speed_tests, tokens, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -71,6 +71,10 @@ Not for containers: replace the container instead.")]
     Join(membership::join::JoinArgs),
     /// Take this machine out of its cluster, and delete its key and secrets
     Leave(membership::leave::LeaveArgs),
+    /// Move the duties and the history of a machine to other peers, before or after it goes
+    Retire(retirement::command::RetireArgs),
+    /// Give the peer on this machine another id, to make a new peer of a copy
+    Rename(membership::rename::RenameArgs),
     /// Show the leader and the electors, or why there is no leader
     Leader(RequestArgs),
     /// List, add or remove electors, the peers that elect the leader
@@ -173,6 +177,8 @@ impl Command {
             Self::Invite(args) => block_on(membership::invite::invite(args)),
             Self::Join(args) => block_on(membership::join::join(args)),
             Self::Leave(args) => block_on(membership::leave::leave(args)),
+            Self::Retire(args) => block_on(retirement::command::retire(args)),
+            Self::Rename(args) => block_on(membership::rename::rename(args)),
             Self::Leader(request) => block_on(election::command::leader(request, color)),
             Self::Electors(args) => block_on(election::command::electors(args, color)),
             Self::Apply(args) => block_on(catalog::apply_command::apply(args)),

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Cluster",
-        "invite join leave peers leader electors settings reload restart",
+        "invite join leave retire rename peers leader electors settings reload restart",
     ),
     (
         "Set up",

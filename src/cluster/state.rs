@@ -13,28 +13,33 @@ use evenkeel_core::sys;
 use tokio::sync::watch;
 
 use crate::catalog::{AppliedCatalog, Discovered};
-use crate::election::{CommittedValue, ElectionStatus};
+use crate::election::{CommittedValue, ElectionStatus, SeedReport};
 use crate::gossip::{
-    ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, leader_known_elsewhere,
-    lost_peers,
+    ContainerReport, ElectionReport, HistoryMark, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, Retirement,
+    leader_known_elsewhere, lost_peers,
 };
 use crate::guard::{CarryPolicy, ConnectionGuard};
+use crate::link::LinkObstacle;
 
 /// A snapshot of what a peer knows about its cluster.
 #[derive(Clone, Debug)]
 pub struct State {
-    /// Number of the clusters that this transient peer has left for a rebuilt one.
+    /// Number of times that this peer has forgotten its cluster, to join a rebuilt one or to join its own again.
     pub(crate) clusters_left: u64,
     /// The living peers, including this one.
     pub members: Arc<Members>,
     /// All other known peers, including dead ones. A new heartbeat alone wakes no part.
     pub peers: Arc<Vec<PeerRow>>,
+    /// The retirements. This peer is among them only if its present run is retired.
+    pub retired: Arc<BTreeMap<PeerId, Retirement>>,
     /// The levels of the catalog that the other peers understand.
     pub levels: Arc<PeerLevels>,
     /// The first electors of a new cluster, once they are known.
     pub founders: Option<Electors>,
     /// Text for users that says what is missing for the list of the first electors.
     pub founding: Option<String>,
+    /// The causes of missing links.
+    pub link_obstacles: Arc<[LinkObstacle]>,
     /// The leader and the electors.
     pub election: Arc<ElectionStatus>,
     /// The last value that the cluster has committed, not decoded yet.
@@ -60,6 +65,10 @@ pub struct State {
 pub struct OwnReport {
     /// The part of this peer in elections; `None` until the elector has read its ballot.
     pub election: Option<ElectionReport>,
+    /// The peers at the seeds of this one, while they decide who founds a cluster.
+    pub seeds: Option<Arc<SeedReport>>,
+    /// The state of the history on the disk of this peer.
+    pub history: Option<HistoryMark>,
     /// The newest speed test result for each node, by [`NodeKey::of_placement`].
     pub speeds: Arc<BTreeMap<NodeKey, NodeSpeed>>,
     /// The containers of nodes that this peer can or cannot locate.
@@ -145,6 +154,24 @@ impl State {
         self.leader().or(leader_known_elsewhere(own, &self.peers))
     }
 
+    /// Returns the reason why the others refuse this peer, if another process has its id.
+    pub fn own_id_conflict(&self) -> Option<&LinkObstacle> {
+        self.link_obstacles.iter().find(|obstacle| obstacle.is_own_id_taken())
+    }
+
+    /// Returns the retirement of a peer, unless it has started again since.
+    pub fn retirement_of(&self, peer: &PeerId) -> Option<&Retirement> {
+        let retirement = self.retired.get(peer)?;
+        let row = self.peers.iter().find(|row| row.id == *peer);
+        row.is_none_or(|row| retirement.covers(row.incarnation))
+            .then_some(retirement)
+    }
+
+    /// Returns true if a peer is retired.
+    pub fn is_retired(&self, peer: &PeerId) -> bool {
+        self.retirement_of(peer).is_some()
+    }
+
     /// Returns the peers that are gone without a shutdown.
     pub fn lost_peers(&self, now: Instant) -> BTreeSet<PeerId> {
         lost_peers(
@@ -189,9 +216,11 @@ impl StateCell {
             clusters_left: 0,
             members: Arc::new(Members::alone(own)),
             peers: Arc::default(),
+            retired: Arc::default(),
             levels: Arc::default(),
             founders: None,
             founding: None,
+            link_obstacles: Arc::default(),
             election: Arc::new(ElectionStatus::new(sys::now())),
             committed: None,
             agreed: Arc::clone(&applied.catalog),

@@ -67,16 +67,22 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
     if let Some(address) = &sources.flags.listen {
         set_listener_address(root, address);
 
-        // With flags alone, the catalog comes from `evenkeel apply`. A restart must not replace it with an empty one.
-        if has_empty_file && root.get("pool").is_none() && root.get("catalog").is_none() {
-            set_key(
-                root,
-                "catalog",
-                "follow_file",
-                "false",
-                &ValueOrigin::Flag { name: "--listen" },
-            );
+        if has_empty_file {
+            // With flags alone, the catalog comes from `evenkeel apply`. A restart must not replace it with an empty one.
+            if root.get("pool").is_none() {
+                set_catalog_default(root, "follow_file", "false");
+            }
+            // Flags name one listener, so all further ports come from there too.
+            set_catalog_default(root, "accept_shared", "true");
         }
+    }
+}
+
+/// Sets a key of `[catalog]` for a peer with `--listen`, unless a variable has set it.
+fn set_catalog_default(root: &mut DocumentTable, key: &str, text: &str) {
+    let catalog = root.get("catalog").and_then(|catalog| catalog.as_table());
+    if catalog.is_none_or(|catalog| catalog.get(key).is_none()) {
+        set_key(root, "catalog", key, text, &ValueOrigin::Flag { name: "--listen" });
     }
 }
 

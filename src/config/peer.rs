@@ -115,7 +115,8 @@ section! {
         /// is only used to start a new cluster, and later changes are made through the API.
         follow_file: bool = Bool.derived_default(!parts.has_cluster, "true without a `[cluster]`, else false"),
         /// Takes the listeners, addresses, folders and webhooks in `[shared]` of the catalog, below those of this file.
-        /// A peer without a listener of its own takes only the webhooks. See docs/manual/shared-settings.md.
+        /// A peer without a listener of its own takes only the webhooks. With `--listen` and without a settings
+        /// file, the default is `true`. See docs/manual/shared-settings.md.
         accept_shared: bool = Bool.default(false),
         /// Folders inside which shared settings may serve files and read error pages.
         file_folders: Vec<PathBuf> = ListOf(ABSOLUTE_FOLDER, 64).default_empty(),

@@ -76,6 +76,9 @@ pub struct SettingsFlags {
     /// Peers to contact first, separated by commas: 10.0.0.1:7940,10.0.0.2:7940; overrides cluster.seeds
     #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESSES"))]
     pub seeds: Option<String>,
+    /// Distance between the peers: lan, or wan for several regions; overrides cluster.preset
+    #[cfg_attr(feature = "cli", arg(long, value_name = "PRESET"))]
+    pub preset: Option<String>,
     /// File with the cluster key; overrides cluster.key_file
     #[cfg_attr(feature = "cli", arg(long, value_name = "FILE"))]
     pub key_file: Option<String>,
@@ -93,6 +96,7 @@ impl SettingsFlags {
             ("log", "level") => ("--log-level", &self.log_level),
             ("cluster", "listen") => ("--cluster-listen", &self.cluster_listen),
             ("cluster", "seeds") => ("--seeds", &self.seeds),
+            ("cluster", "preset") => ("--preset", &self.preset),
             ("cluster", "key_file") => ("--key-file", &self.key_file),
             _ => return None,
         };

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod maintenance;
 pub mod problems;
 pub mod purges;
+pub mod retirement;
 pub mod speed_test;
 pub mod tokens;
 pub mod users;

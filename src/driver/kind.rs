@@ -71,6 +71,7 @@ mod tests {
     async fn no_driver_probes_an_address_that_the_guard_refuses() {
         let folder = tempfile::tempdir().unwrap();
         let owner = ContainerOwner {
+            former_clusters: Arc::new(Vec::new),
             peer: "attic".parse().unwrap(),
             folder: locate_folder(folder.path()),
             cluster: Arc::new(|| None),

@@ -16,6 +16,8 @@ pub struct ContainerOwner {
     pub folder: String,
     /// Returns the id of the cluster, or `None` while the peer does not know it.
     pub cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
+    /// Returns the ids that the same cluster had before its lone peer was renamed.
+    pub former_clusters: Arc<dyn Fn() -> Vec<ClusterId> + Send + Sync>,
 }
 
 impl ContainerOwner {

@@ -42,8 +42,10 @@ impl ListenerAccess for AddressTraffic {
             !listeners_at_address.is_empty() || dns.iter().any(|dns| dns.addresses.iter().any(receives_at_address));
 
         let can_serve = is_listening && self.handles.ready().is_ok();
+        // A retired peer gives way to every other one, also if it is preferred, and is better than none.
+        let is_retired = self.handles.state().is_retired(&self.handles.id);
         Service {
-            usable_pools: can_serve.then(|| count_usable_pools(&view)),
+            usable_pools: can_serve.then(|| if is_retired { 0 } else { count_usable_pools(&view) }),
             connections: listeners_at_address
                 .iter()
                 .map(|listener| listener.counts.connections_total.load(Relaxed))

@@ -28,6 +28,7 @@ use evenkeel_control::history::ClusterEventRecorder;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::maintenance::MaintenanceHandle;
 use evenkeel_control::purges::Purges;
+use evenkeel_control::retirement::Retirements;
 use evenkeel_control::speed_test::{SpeedHandle, SpeedSetup, speed_test_child};
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::login::Logins;
@@ -38,6 +39,7 @@ use evenkeel_core::tls::CertificateList;
 use evenkeel_core::view;
 use evenkeel_driver::{ContainerOwner, Driver, DriverSettings, Executor, ProbeGuard, locate_folder};
 use evenkeel_proxy::{Listeners, Protocol};
+use tokio::runtime;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::Handles;
@@ -53,6 +55,7 @@ use super::running_peer::PeerDns;
 use super::saved_electors;
 use super::session_cookie_keys::cookie_key_child;
 use super::settings::PeerSettings;
+use super::unused_cluster::unused_cluster_child;
 
 /// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
 const DRIVER_FOLDER: &str = "driver";
@@ -63,6 +66,8 @@ pub(super) struct PartBuilder<'p> {
     resources: &'p PeerResources,
     context: &'p PeerContext,
     cluster: Option<&'p ClusterLink>,
+    /// The runtime for the children whose work grows with the number of nodes; `None`: that of all others.
+    checks: Option<runtime::Handle>,
     executor: Executor,
     containers: ContainerEngines,
     notifier: Notifier,
@@ -74,6 +79,7 @@ impl<'p> PartBuilder<'p> {
         settings: &'p PeerSettings,
         resources: &'p PeerResources,
         cluster: Option<&'p ClusterLink>,
+        checks: Option<runtime::Handle>,
     ) -> Self {
         let PeerResources {
             context, saved, tls, ..
@@ -94,6 +100,7 @@ impl<'p> PartBuilder<'p> {
             resources,
             context,
             cluster,
+            checks,
             executor,
             containers,
             notifier,
@@ -103,6 +110,15 @@ impl<'p> PartBuilder<'p> {
 
     pub(super) fn into_children(self) -> Vec<ChildSpec> {
         self.children
+    }
+
+    fn add_to_checks(&mut self, children: impl IntoIterator<Item = ChildSpec>) {
+        for child in children {
+            self.children.push(match &self.checks {
+                Some(runtime) => child.on_runtime(runtime.clone()),
+                None => child,
+            });
+        }
     }
 
     /// Returns the `[[command]]` sections of the settings, which several parts run.
@@ -119,7 +135,7 @@ impl<'p> PartBuilder<'p> {
     /// Adds the only writer of the view, the snapshot of all nodes from which requests pick one.
     pub(super) fn view(&mut self, queue: mpsc::Receiver<view::Event>) {
         let saved_timelines = self.resources.saved.timelines.clone();
-        self.children.push(view_child(self.context, queue, saved_timelines));
+        self.add_to_checks([view_child(self.context, queue, saved_timelines)]);
     }
 
     /// Adds the election of the leader. Returns the queue for requests to this peer's elector.
@@ -366,7 +382,7 @@ impl<'p> PartBuilder<'p> {
         let (suspects, checks_child) = health_child(context, setup, hints);
         let (timelines, timelines_to_save) = watch::channel(Arc::new(saved.timelines.clone()));
 
-        self.children.extend([
+        self.add_to_checks([
             address_watch_child,
             HOST_ADDRESSES.child("host-names", &saved.folder, names_to_save),
             checks_child,
@@ -376,8 +392,7 @@ impl<'p> PartBuilder<'p> {
             TIMELINES.child("timelines", &saved.folder, timelines_to_save),
         ]);
         if self.cluster.is_some() {
-            self.children
-                .push(far_regions_child(context.view.clone(), checker.clone()));
+            self.add_to_checks([far_regions_child(context.view.clone(), checker.clone())]);
         }
         (checker, suspects)
     }
@@ -460,6 +475,23 @@ impl<'p> PartBuilder<'p> {
         let recorder = ClusterEventRecorder::new(self.context, incarnation);
         self.children.extend(recorder.children(&self.resources.history));
         recorder
+    }
+
+    /// Adds what lets the past outlive the machines: copies of events and revisions, and the samples of retired peers.
+    pub(super) fn archive(&mut self, catalog: &CatalogHandle) {
+        if self.cluster.is_some() && !self.settings.is_transient() {
+            let PeerResources { history, saved, .. } = self.resources;
+            self.children
+                .extend(history.archive_children(catalog, &saved.folder, saved.known_stores.clone()));
+        }
+    }
+
+    /// Adds what tells the other parts which peers are retired.
+    pub(super) fn retirements(&mut self, shared_entries: &SharedEntries) {
+        if let Some(cluster) = self.cluster {
+            let retirements = Retirements::new(shared_entries.clone(), cluster.handles.incarnation);
+            self.children.push(retirements.child());
+        }
     }
 
     /// Adds the workers that serve clients, and what they need from the control plane.
@@ -549,9 +581,12 @@ impl<'p> PartBuilder<'p> {
             .push(handles.addresses.child(self.context, Arc::new(traffic)));
     }
 
-    /// Adds the task that moves a transient peer into a rebuilt cluster.
-    pub(super) fn seed_follower(&mut self, handles: &Handles) {
+    /// Adds the task that moves a transient peer into a rebuilt cluster, or an unused peer into one that dials it.
+    pub(super) fn other_clusters(&mut self, handles: &Handles, elector: mpsc::Sender<ElectionRequest>) {
         self.children.extend(follow_seeds_child(self.settings, handles));
+        if self.cluster.is_some() && self.resources.saved.store.is_unlinked() {
+            self.children.push(unused_cluster_child(handles, elector));
+        }
     }
 }
 
@@ -577,7 +612,10 @@ pub(super) fn create_drivers(
 ) -> BTreeMap<DriverName, Arc<dyn Driver>> {
     let state = context.state.clone();
     let cluster = Arc::new(move || state.load().election.cluster);
+    let state = context.state.clone();
+    let former_clusters = Arc::new(move || state.load().election.origin.former_clusters.clone());
     let owner = ContainerOwner {
+        former_clusters,
         peer: context.own.id.clone(),
         folder: locate_folder(folder.path()),
         cluster,

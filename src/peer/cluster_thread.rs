@@ -1,4 +1,7 @@
-//! The thread of a peer for everything that must run on time: health checks, the view and supervision.
+//! The threads of a peer for everything that must run on time.
+//!
+//! The thread `cluster` has all parts. But thousands of health checks keep a thread busy, and a leader whose heartbeats
+//! wait behind them loses its role. So a peer that may vote has the checks and the view on a second one, `checks`.
 
 use std::thread;
 
@@ -8,35 +11,81 @@ use evenkeel_core::sys::{self, Rng};
 use tokio::runtime;
 use tokio::sync::oneshot;
 
+use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
 
-/// The running thread for health checks, the view and supervision.
+/// The running threads of the parts. They end when this is dropped.
 #[derive(Debug)]
 pub(super) struct ClusterThread {
-    /// Keeps the thread alive: it ends when this is dropped.
-    pub(super) alive: oneshot::Sender<()>,
+    /// The runtime of the thread `cluster`.
     pub(super) runtime: runtime::Handle,
-    /// `None`: a simulation runs the parts on its own thread.
-    /// Its channel closes when the thread has nothing left to do.
-    pub(super) thread: Option<(thread::JoinHandle<()>, oneshot::Receiver<()>)>,
+    /// The runtime of the thread `checks`, if there is one.
+    pub(super) checks: Option<runtime::Handle>,
+    /// Empty if a simulation runs the parts on its own thread.
+    threads: Vec<RuntimeThread>,
 }
 
 impl ClusterThread {
-    /// Starts the cluster thread, and on it a supervisor that writes the status of each child to `board`.
-    pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
-        // The thread runs until `alive` is dropped.
-        let (alive, stop_requested) = oneshot::channel::<()>();
-
+    /// Starts the threads, and a supervisor that writes the status of each child to `board`.
+    pub(super) async fn start(
+        settings: &PeerSettings,
+        board: ChildStatusBoard,
+    ) -> Result<(Self, Supervisor), PeerStartError> {
         if is_simulated() {
-            let supervisor = start_supervisor(board).await?;
             let simulated = Self {
-                alive,
                 runtime: runtime::Handle::current(),
-                thread: None,
+                checks: None,
+                threads: Vec::new(),
             };
-            return Ok((simulated, supervisor));
+            return Ok((simulated, start_supervisor(board).await?));
         }
 
+        let cluster = RuntimeThread::start("cluster")?;
+        let may_vote = settings.cluster.is_some() && !settings.is_transient();
+        let checks = may_vote.then(|| RuntimeThread::start("checks")).transpose()?;
+
+        let supervisor = match cluster.runtime.spawn(start_supervisor(board)).await {
+            Ok(started) => started?,
+            Err(_) => return Err(PeerStartError::Supervisor("its thread ended".to_owned())),
+        };
+        let running = Self {
+            runtime: cluster.runtime.clone(),
+            checks: checks.as_ref().map(|checks| checks.runtime.clone()),
+            threads: checks.into_iter().chain([cluster]).collect(),
+        };
+        Ok((running, supervisor))
+    }
+
+    /// Ends the threads, and waits for them.
+    pub(super) async fn stop(self) {
+        for RuntimeThread {
+            alive,
+            thread,
+            has_ended,
+            ..
+        } in self.threads
+        {
+            drop(alive);
+            let _ = has_ended.await;
+            // If the thread panicked, that was logged.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// A thread with a raised priority that runs a runtime of its own.
+#[derive(Debug)]
+struct RuntimeThread {
+    runtime: runtime::Handle,
+    /// The thread ends when this is dropped.
+    alive: oneshot::Sender<()>,
+    thread: thread::JoinHandle<()>,
+    /// Closes when the thread has nothing left to do, so its end can be awaited where joining it would block.
+    has_ended: oneshot::Receiver<()>,
+}
+
+impl RuntimeThread {
+    fn start(name: &str) -> Result<Self, PeerStartError> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .on_thread_start(sys::reset_priority)
@@ -44,33 +93,21 @@ impl ClusterThread {
             .map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
 
-        let (report_start, start_result) = oneshot::channel();
-        // The thread drops `end_guard` last, so `thread_ended` can be awaited where joining the thread would block.
-        let (end_guard, thread_ended) = oneshot::channel::<()>();
-        let thread = thread::Builder::new()
-            .name("cluster".to_owned())
-            .spawn(move || {
-                sys::raise_priority();
-                runtime.block_on(async {
-                    // The caller may have stopped waiting for the start; then `stop_requested` ends the thread.
-                    let _ = report_start.send(start_supervisor(board).await);
-                    let _ = stop_requested.await;
-                });
-                drop(runtime);
-                drop(end_guard);
-            })
-            .map_err(PeerStartError::Thread)?;
+        let (alive, stop_requested) = oneshot::channel::<()>();
+        let (end_guard, has_ended) = oneshot::channel::<()>();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            sys::raise_priority();
+            let _ = runtime.block_on(stop_requested);
+            drop(runtime);
+            drop(end_guard);
+        });
 
-        let supervisor = match start_result.await {
-            Ok(started) => started?,
-            Err(_) => return Err(PeerStartError::Supervisor("its thread ended".to_owned())),
-        };
-        let running = Self {
-            alive,
+        Ok(Self {
             runtime: handle,
-            thread: Some((thread, thread_ended)),
-        };
-        Ok((running, supervisor))
+            alive,
+            thread: thread.map_err(PeerStartError::Thread)?,
+            has_ended,
+        })
     }
 }
 

@@ -55,17 +55,14 @@ impl ControlPlane {
         // The children have logged a disk that fails.
         let _ = tokio::join!(self.limits.save(), self.shared_entries.save());
 
-        let ClusterThread { alive, runtime, thread } = self.thread;
         if let Some(ClusterLink { handles, .. }) = self.cluster {
             // The other peers notice this at once, and need not wait for missing heartbeats.
-            let _ = runtime.spawn(async move { handles.link.close().await }).await;
+            let _ = self
+                .thread
+                .runtime
+                .spawn(async move { handles.link.close().await })
+                .await;
         }
-
-        drop(alive);
-        if let Some((thread, has_ended)) = thread {
-            let _ = has_ended.await;
-            // If the thread panicked, that was logged.
-            let _ = thread.join();
-        }
+        self.thread.stop().await;
     }
 }

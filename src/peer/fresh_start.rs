@@ -8,6 +8,7 @@ use std::path::Path;
 use evenkeel_cluster::catalog::CatalogBody;
 use evenkeel_cluster::election::{ElectionStore, Founders, StoredState};
 use evenkeel_cluster::shared_entries::load_entries;
+use evenkeel_control::history::KNOWN_STORES;
 use evenkeel_control::limits::SavedClients;
 use evenkeel_core::sys::{self, DataFolder, DurableFile, spawn_blocking};
 use schemars::JsonSchema;
@@ -26,7 +27,7 @@ const REQUEST_FILE: &str = "next-start";
 /// Beginning of the name of that folder.
 const COPY_PREFIX: &str = "discarded-";
 /// Everything in a data folder that belongs to its cluster.
-const OF_THE_CLUSTER: [&str; 12] = [
+const OF_THE_CLUSTER: [&str; 13] = [
     ELECTION_FOLDER,
     "catalog",
     "secrets",
@@ -36,6 +37,7 @@ const OF_THE_CLUSTER: [&str; 12] = [
     "clients.json",
     "discovered.json",
     "electors.json",
+    KNOWN_STORES.name,
     "names.json",
     "timelines.json",
     SHARED_SETTINGS_FILE,
@@ -144,9 +146,9 @@ fn is_unused(folder: &DataFolder) -> bool {
     let StoredState { ballot, damage, .. } = store.load();
     // A change that is accepted but not committed counts too: its author may have been told that it is done.
     let catalog_versions = || ballot.accepted.iter().chain(&ballot.committed);
-    let is_untouched = |hash| {
+    let has_no_changes = |hash| {
         let Ok(value) = store.read(hash) else { return false };
-        CatalogBody::parse(&value.body).is_ok_and(|body| body.desired.is_empty() && body.history.len() <= 1)
+        CatalogBody::parse(&value.body).is_ok_and(|body| is_untouched(&body))
     };
 
     // A peer that was stopped before its first catalog would otherwise go on founding a cluster of its own.
@@ -155,9 +157,14 @@ fn is_unused(folder: &DataFolder) -> bool {
 
     damage.is_empty()
         && has_own_cluster
-        && catalog_versions().all(|version| version.electors.len() == 1 && is_untouched(version.hash))
+        && catalog_versions().all(|version| version.electors.len() == 1 && has_no_changes(version.hash))
         && load_entries(folder).is_empty()
         && !SavedClients::load(folder).has_bans()
+}
+
+/// Returns true if a catalog is empty, and was never changed.
+pub(super) fn is_untouched(body: &CatalogBody) -> bool {
+    body.desired.is_empty() && body.history.len() <= 1
 }
 
 /// Removes a file or a folder, if it exists.

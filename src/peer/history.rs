@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_control::history::{
-    self, History, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, TimelineEvent, TimelinePosition,
+    self, Directory, DirectoryRequest, History, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, PastSources,
+    RegionSample, ScopedQuery, StoreName, TimelineEvent, TimelinePosition,
 };
 use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX};
-use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::model::{NodeSample, PeerId, SpeedTestResult};
 use evenkeel_core::sys;
+use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
 use super::handles::Handles;
@@ -16,6 +19,8 @@ use super::handles::Handles;
 /// Time that another peer has to return a page of its history, so that a read takes less than a second even if some
 /// peers do not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(600);
+/// The same for an inherited store. Its peer has just responded, and may have to open the files of several.
+const HEIR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that this peer's own history has to respond, so that a disk that hangs does not block the request.
 const OWN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,20 +71,7 @@ impl Handles {
             ..query
         };
 
-        let parse_events = |answer| match answer {
-            // Skip events that this peer cannot parse, because they come from a newer version of Evenkeel.
-            HistoryResponse::Events(HistoryPage { items, next }) => {
-                let items = items
-                    .into_iter()
-                    .filter_map(|item| serde_json::from_value::<Event>(item).ok());
-                Some(HistoryPage {
-                    items: items.collect(),
-                    next,
-                })
-            }
-            _ => None,
-        };
-        let (pages, missing) = self.query_pages(wider_query, None, parse_events).await;
+        let (pages, missing) = self.query_pages(wider_query, None, HistoryResponse::into_events).await;
         (history::merge_events(pages, Some(&after), limit), missing)
     }
 
@@ -143,36 +135,98 @@ impl Handles {
         (answers.into_iter().filter_map(select_page).collect(), missing)
     }
 
-    /// Sends a query for the history to all peers, or to one. Returns the responses, and the peers that did not
-    /// respond. A dead peer costs no time, and one that hangs costs its timeout.
+    /// Sends a query for the history to all peers, or to one, and to the heirs of those that are gone. Returns the
+    /// responses, and the peers whose records are missing. A dead peer costs no time, and one that hangs its timeout.
     async fn query_histories(&self, query: HistoryQuery, only: Option<&PeerId>) -> (Vec<HistoryResponse>, Vec<PeerId>) {
+        let context = self.context();
         let is_asked = |peer: &PeerId| only.is_none_or(|only| only == peer);
-        let here = async {
-            timeout(OWN_RESPONSE_TIMEOUT, self.history.answer(query.clone()))
-                .await
-                .ok()
-                .flatten()
+        let request = ScopedQuery {
+            query: query.clone(),
+            scope: HistoryScope::WithCopies,
         };
-        let (answers, missing) = self.context().call_all(&query, is_asked, RESPONSE_TIMEOUT, here).await;
+        let state = self.state();
+        let asking = context.call_all(&request, is_asked, RESPONSE_TIMEOUT, self.answer_here(request.clone()));
+        let ((answers, missing), directories) = tokio::join!(asking, self.history_directories());
 
-        let missing = self
+        let store_of = |peer: &PeerId| match state.peers.iter().find(|row| row.id == *peer) {
+            Some(row) => history::store_of(row),
+            None => self.history.store_name().cloned(),
+        };
+        let answered = answers.iter().filter_map(|(peer, _)| store_of(peer)).collect();
+        let PastSources { inherited, lost } = PastSources::find(&query, &answered, &directories);
+
+        let mut missing = BTreeSet::from_iter(context.with_lost_peers(missing));
+        missing.extend(lost);
+        let mut answers: Vec<HistoryResponse> = answers.into_iter().map(|(_, answer)| answer).collect();
+
+        let mut calls = JoinSet::new();
+        for (name, heir) in inherited.into_iter().filter(|(name, _)| is_asked(&name.peer)) {
+            calls.spawn(self.clone().query_heir(heir, name, query.clone()));
+        }
+        for outcome in calls.join_all().await {
+            match outcome {
+                Ok(answer) => answers.push(answer),
+                Err(peer) => _ = missing.insert(peer),
+            }
+        }
+        (answers, missing.into_iter().filter(is_asked).collect())
+    }
+
+    async fn answer_here(&self, ScopedQuery { query, scope }: ScopedQuery) -> Option<HistoryResponse> {
+        let answering = self.history.answer_in(scope, query);
+        timeout(OWN_RESPONSE_TIMEOUT, answering).await.ok()?
+    }
+
+    /// Sends a query for an inherited store to the peer that has it. The error is the peer whose samples are missing.
+    async fn query_heir(self, heir: PeerId, name: StoreName, query: HistoryQuery) -> Result<HistoryResponse, PeerId> {
+        let peer = name.peer.clone();
+        let request = ScopedQuery {
+            query,
+            scope: HistoryScope::Inherited(name),
+        };
+        let answer = if heir == self.id {
+            self.answer_here(request).await
+        } else {
+            self.context().call(&heir, request, HEIR_RESPONSE_TIMEOUT).await
+        };
+        answer.ok_or(peer)
+    }
+
+    /// Returns the directories of this peer, of the keepers, and of the peers that have inherited samples.
+    pub(crate) async fn history_directories(&self) -> Vec<(PeerId, Directory)> {
+        let state = self.state();
+        let mut asked: BTreeSet<&PeerId> = history::find_keepers(&state).into_iter().collect();
+        let has_inherited = |row: &&PeerRow| row.history.is_some_and(|mark| mark.inherited > 0);
+        asked.extend(state.peers.iter().filter(has_inherited).map(|row| &row.id));
+        // A new heir may not have announced its inheritance yet.
+        asked.extend(state.retired.values().filter_map(|retirement| retirement.heir.as_ref()));
+        asked.insert(&self.id);
+
+        let here = async { timeout(OWN_RESPONSE_TIMEOUT, self.history.directory()).await.ok() };
+        let is_asked = |peer: &PeerId| asked.contains(peer);
+        let (directories, _) = self
             .context()
-            .with_lost_peers(missing)
-            .into_iter()
-            .filter(is_asked)
-            .collect();
-        (answers.into_iter().map(|(_, answer)| answer).collect(), missing)
+            .call_all(&DirectoryRequest, is_asked, RESPONSE_TIMEOUT, here)
+            .await;
+        directories
     }
 }
 
 /// Returns the response to another peer's query for the history, in JSON; `None`: there is none within the time that
 /// the other peer waits.
-pub(super) async fn answer_history_query(history: &History, mut query: HistoryQuery) -> Option<Vec<u8>> {
+pub(super) async fn answer_history_query(
+    history: &History,
+    ScopedQuery { mut query, scope }: ScopedQuery,
+) -> Option<Vec<u8>> {
     // The other peer does not wait longer.
-    let until = sys::now() + RESPONSE_TIMEOUT;
+    let limit = match scope {
+        HistoryScope::Inherited(_) | HistoryScope::ChangedSince(_) => HEIR_RESPONSE_TIMEOUT,
+        HistoryScope::Own | HistoryScope::WithCopies => RESPONSE_TIMEOUT,
+    };
+    let until = sys::now() + limit;
     loop {
-        let answer = timeout_at(until.into(), history.answer(query.clone())).await.ok()??;
-        let written = serde_json::to_vec(&answer).ok()?;
+        let answering = history.answer_in(scope.clone(), query.clone());
+        let written = serde_json::to_vec(&timeout_at(until.into(), answering).await.ok()??).ok()?;
         // If the response is too large, shorten the page. Each page says where the next one begins.
         if written.len() <= QUERY_LIST_BYTES_MAX || query.limit <= 1 {
             return Some(written);

@@ -47,6 +47,7 @@ mod start_page;
 #[cfg(test)]
 pub(crate) mod testing;
 mod trunks;
+mod unused_cluster;
 
 pub use bound_listeners::{BoundListener, BoundListeners};
 pub(crate) use checks::CheckOrigin;

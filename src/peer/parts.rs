@@ -34,23 +34,24 @@ impl Peer {
 
         let cluster_socket = sockets.cluster.take();
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
-        let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
+        let (thread, supervisor) = ClusterThread::start(&settings, board.clone()).await?;
         let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api, cluster_socket).await?;
         let trunks = TrunksGuard(cluster.as_ref().map(|cluster| cluster.handles.trunks.clone()));
         resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
         let dns_sockets = resources.dns.take();
-        let mut add = PartBuilder::new(&settings, &resources, cluster.as_ref());
+        let mut add = PartBuilder::new(&settings, &resources, cluster.as_ref(), thread.checks.clone());
 
         // The parts start in this order, and stop in the reverse one.
         add.view(view_queue);
         let elector = add.election(inboxes.election);
-        let (catalog, catalog_file) = add.catalog(elector);
+        let (catalog, catalog_file) = add.catalog(elector.clone());
         let shared_entries = add.shared_entries();
         let certificates = add.certificates(&shared_entries);
         let discovery = add.discovery(&shared_entries);
         let limits = add.limits(&shared_entries);
         let users = add.users(&shared_entries, &limits);
         let maintenance = add.maintenance(&shared_entries);
+        add.retirements(&shared_entries);
         let speed_tests = add.speed_tests(&catalog, &api, inboxes.speed);
         let failover = add.failover(&catalog);
         let alerts = add.alerts(&failover, &certificates, &discovery);
@@ -58,6 +59,7 @@ impl Peer {
         add.gossip(inboxes.gossip);
         add.trunks();
         let recorder = add.history();
+        add.archive(&catalog);
         let data = add.proxy(&shared_entries, &limits, &users, suspects);
         let purges = add.purges(&shared_entries, &data);
         let dns = add.dns(dns_sockets, &speed_tests, &data);
@@ -101,7 +103,7 @@ impl Peer {
         };
         add.peer_requests(&handles, inboxes.query);
         add.floating_addresses(&handles, &data);
-        add.seed_follower(&handles);
+        add.other_clusters(&handles, elector);
 
         for child in add.into_children() {
             supervisor.add(child).await?;

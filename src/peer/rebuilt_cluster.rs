@@ -147,7 +147,7 @@ impl SeedFollower {
             .context()
             .state
             .update(|state| state.forget_cluster(sys::now()));
-        self.link.set_cluster_id(cluster);
+        self.link.set_cluster_id(Some(cluster));
 
         // The tasks of the previous parts must end before there is a link again.
         sleep(SETTLE_TIME).await;

@@ -27,7 +27,7 @@ use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
 
 /// Name of the folder for the history, inside the peer's data folder.
-const HISTORY_FOLDER: &str = "history";
+pub(super) const HISTORY_FOLDER: &str = "history";
 
 /// The resources that a peer opens before its parts start.
 pub(super) struct PeerResources {
@@ -84,7 +84,8 @@ impl PeerResources {
             Some(history) if !saved.folder.is_none() => Some((history, saved.folder.path().join(HISTORY_FOLDER))),
             _ => None,
         };
-        let history = History::new(settings.id.clone(), context.events.clone(), history_on_disk);
+        let history = History::new(settings.id.clone(), context.events.clone(), history_on_disk)
+            .with_begin(saved.history_since_ms);
 
         let resources = Self {
             context,

@@ -54,7 +54,7 @@ impl QueryKind {
             Query::Drain(_) => Self::Drain,
             Query::Order(_) | Query::Operate(_) | Query::Report | Query::Events => Self::Failover,
             Query::Measure(_) => Self::Measurement,
-            Query::History(_) => Self::History,
+            Query::History(_) | Query::HistoryDirectory | Query::HistoryRecords(_) => Self::History,
             Query::Speed(_) => Self::Speed,
             Query::Check(_) | Query::CheckAddress(_) | Query::Rebalance(_) => Self::Check,
             Query::Traffic | Query::Notice(_) => Self::Alert,
@@ -200,6 +200,10 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         Query::History(ask) => answer_history_query(&handles.history, parse_json(&ask)?)
             .await
             .map(QueryResponse::Outcome),
+        Query::HistoryDirectory => encode_outcome(&handles.history.directory().await),
+        Query::HistoryRecords(request) => Some(QueryResponse::Bytes(
+            handles.history.read_records(parse_json(&request)?).await,
+        )),
         Query::Speed(ask) => handles
             .speed_tests
             .handle_peer_request(from, &ask)

@@ -12,13 +12,15 @@ use evenkeel_cluster::shared_entries::{SavedEntries, load_entries};
 use evenkeel_control::alert::OWN_ALERTS;
 use evenkeel_control::discovery::{DISCOVERED, Reports};
 use evenkeel_control::health::{HOST_ADDRESSES, SavedHostAddresses, TIMELINES};
+use evenkeel_control::history::{KNOWN_STORES, KnownStores, claim_folder};
 use evenkeel_control::limits::SavedClients;
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{KnownTimelines, NodeId};
-use evenkeel_core::sys::DataFolder;
+use evenkeel_core::sys::{self, DataFolder};
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 
 use super::fresh_start::{ELECTION_FOLDER, prepare_folder};
+use super::resources::HISTORY_FOLDER;
 use super::saved_electors::{ELECTORS, SavedElectors};
 use super::session_cookie_keys::{load_or_create_own_cookie_key, shared_cookie_keys};
 use super::settings::PeerSettings;
@@ -49,12 +51,17 @@ pub(super) struct SavedState {
     /// The bans and lists of clients.
     pub(super) clients: SavedClients,
     pub(super) electors: Arc<SavedElectors>,
+    /// The time at which the history in the folder began.
+    pub(super) history_since_ms: u64,
+    /// The histories of other peers, present and past.
+    pub(super) known_stores: KnownStores,
 }
 
 impl SavedState {
     /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
     pub(super) fn load(settings: &PeerSettings) -> Result<(Self, AppliedCatalog), PeerStartError> {
         let folder = open_folder(settings)?;
+        let history_since_ms = claim_history(settings, &folder);
         let store = open_election_store(&folder);
 
         let versions = if folder.is_none() {
@@ -100,6 +107,8 @@ impl SavedState {
             discovered: DISCOVERED.load(&folder),
             clients: SavedClients::load(&folder),
             electors: Arc::new(ELECTORS.load(&folder)),
+            history_since_ms,
+            known_stores: KNOWN_STORES.load(&folder),
             folder,
         };
         Ok((saved, applied))
@@ -125,6 +134,18 @@ fn open_folder(settings: &PeerSettings) -> Result<DataFolder, PeerStartError> {
         tracing::error!(%error, "Cannot remove the previous cluster from the data folder");
     }
     Ok(folder)
+}
+
+/// Returns the time at which the history of this peer in its folder began. Blocks.
+fn claim_history(settings: &PeerSettings, folder: &DataFolder) -> u64 {
+    if folder.is_none() || settings.history.is_none() {
+        return 0;
+    }
+    let path = folder.path();
+    let history_folder = path.join(HISTORY_FOLDER);
+    // This does not follow a link to another disk, which may hang.
+    let is_new = history_folder.symlink_metadata().is_err();
+    claim_folder(path, &history_folder, &settings.id, is_new, sys::wall_now_ms())
 }
 
 fn open_election_store(folder: &DataFolder) -> ElectionStore {

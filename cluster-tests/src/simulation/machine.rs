@@ -39,6 +39,10 @@ pub(super) struct MachineCondition {
     pub(super) is_starting: bool,
 }
 
+/// The content of the files in a data folder, by their paths in it.
+#[derive(Clone, Debug)]
+pub(super) struct DiskSnapshot(BTreeMap<PathBuf, Vec<u8>>);
+
 /// A machine. It outlives the processes of its peer.
 #[derive(Debug)]
 pub(super) struct Machine {
@@ -123,6 +127,37 @@ impl Machine {
     pub(super) fn sync(&self) {
         let State { synced, unsynced, .. } = &mut *lock(&self.state);
         synced.extend(unsynced.drain(..).map(|(_, path, bytes)| (path, bytes)));
+    }
+
+    /// Returns the files in the data folder.
+    pub(super) fn take_snapshot(&self) -> DiskSnapshot {
+        let root = self.data_folder();
+        let mut files = BTreeMap::new();
+        let mut unread = vec![root.clone()];
+        while let Some(path) = unread.pop() {
+            match fs::read_dir(&path) {
+                Ok(entries) => unread.extend(entries.flatten().map(|entry| entry.path())),
+                Err(_) => {
+                    let name = path.strip_prefix(&root).expect("it is in the data folder");
+                    files.insert(name.to_owned(), fs::read(&path).expect("can read a file"));
+                }
+            }
+        }
+        DiskSnapshot(files)
+    }
+
+    /// Replaces the data folder by a snapshot, which may be that of another machine.
+    pub(super) fn restore(&self, snapshot: &DiskSnapshot) {
+        fs::create_dir_all(self.data_folder()).expect("can create the data folder");
+        self.wipe();
+
+        let mut state = lock(&self.state);
+        for (name, bytes) in &snapshot.0 {
+            let path = self.data_folder().join(name);
+            fs::create_dir_all(path.parent().expect("it is in the data folder")).expect("can create a folder");
+            fs::write(&path, bytes).expect("can restore a file");
+            state.synced.insert(path, bytes.clone());
+        }
     }
 
     /// Replaces the disk by an empty one.

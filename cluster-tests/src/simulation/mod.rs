@@ -12,6 +12,7 @@
 //! | `regions.rs` | the scenario for peers that are far from each other |
 //! | `quiet_peers.rs` | the scenario for peers without a vote in private regions |
 //! | `unused_peers.rs` | the scenario for peers that have run alone, and get a list of seeds |
+//! | `machine_changes/` | the scenario for any lists of seeds, and for machines that are cloned, restored and retired |
 //! | `transient_peers/` | the scenario for programs that embed a peer, offer services and call each other |
 //! | `traffic/` | the scenarios for requests: with random faults, and with the times that the manual promises |
 //! | `cases/` | the scenarios that tell one story after the other: alerts, outages, shifts and failing nodes |
@@ -26,6 +27,7 @@ mod driver;
 mod faults;
 mod invariants;
 mod machine;
+mod machine_changes;
 mod node_server;
 mod nodes;
 mod peers;

@@ -6,6 +6,7 @@
 //! the peers, the nodes and the clients share one more runtime, which runs first in every step.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -369,6 +370,11 @@ impl Peers {
                 network.heal(from, to);
             }
         });
+    }
+
+    /// Makes a further address lead to a peer, like that of a second network.
+    pub(super) fn add_alias(&self, alias: SocketAddr, peer: usize) {
+        self.on_network(|network| network.add_alias(alias, peer_address(peer)));
     }
 
     /// Cuts or restores the trunk between two peers, as a firewall does that lets their link pass.

@@ -10,8 +10,8 @@ use super::invariants::{InvariantChecker, Rules};
 use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
-use super::unused_peers;
 use super::{Violation, cases, catalogs, quiet_peers, random_time, regions, shared_state, traffic, transient_peers};
+use super::{machine_changes, unused_peers};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -51,6 +51,9 @@ pub enum Scenario {
     Regions,
     /// Three peers that have run alone get the same seeds, while they crash and one of them may get a catalog.
     UnusedPeers,
+    /// Peers with random lists of seeds found a cluster. Then machines are cloned, restored from snapshots and retired,
+    /// while clients change the catalog. It runs one cluster, whatever `--minutes` says, and has no nodes.
+    MachineChanges,
     /// Up to four peers without a vote are behind NAT. Their regions become private and public, one of them becomes an
     /// elector, and peers die. It has no nodes.
     QuietPeers,
@@ -152,6 +155,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::SharedState => return shared_state::simulate(plan, trace),
         Scenario::Regions => return regions::simulate(plan.seed, trace),
         Scenario::UnusedPeers => return unused_peers::simulate(plan, trace),
+        Scenario::MachineChanges => return machine_changes::simulate(plan.seed, trace),
         Scenario::QuietPeers => return quiet_peers::simulate(plan, trace),
         Scenario::TransientPeers => return transient_peers::simulate(plan, trace),
         Scenario::Traffic => return traffic::random_faults::simulate(plan, trace),

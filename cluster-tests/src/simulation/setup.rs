@@ -42,6 +42,10 @@ pub(super) struct Setup {
     pub(super) has_cluster_key: bool,
     /// The peers whose settings have no `[cluster]` at their next start.
     pub(super) alone: Vec<usize>,
+    /// The seeds of the peers that do not have the usual ones.
+    pub(super) seeds: BTreeMap<usize, Vec<SocketAddr>>,
+    /// The machines whose peer has the id of another one, each with the number of that.
+    pub(super) borrowed_ids: BTreeMap<usize, usize>,
     /// The peers that programs embed without a data folder, each with the id for its next start.
     pub(super) transient: BTreeMap<usize, PeerId>,
 }
@@ -57,7 +61,8 @@ impl Setup {
     }
 
     pub(super) fn settings(&self, peer: usize, machine: &Machine) -> Settings {
-        let id = self.transient.get(&peer).cloned().unwrap_or_else(|| peer_id(peer));
+        let ordinary_id = || peer_id(self.borrowed_ids.get(&peer).copied().unwrap_or(peer));
+        let id = self.transient.get(&peer).cloned().unwrap_or_else(ordinary_id);
         let folder = machine.data_folder();
         let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
         let serving = if self.witness == Some(peer) { "" } else { &self.serving };
@@ -94,9 +99,9 @@ impl Setup {
         // Other addresses than loopback would need files with keys, which the simulated links do not use.
         let cluster = settings.peer.cluster.as_mut().expect("the settings have a cluster");
         (cluster.listen, cluster.advertise) = (peer_address(peer), None);
-        cluster.seeds = (0..self.peers.min(SEEDS))
-            .map(|seed| Seed::Address(peer_address(seed)))
-            .collect();
+        let usual_seeds = || (0..self.peers.min(SEEDS)).map(peer_address).collect();
+        let seeds = self.seeds.get(&peer).cloned().unwrap_or_else(usual_seeds);
+        cluster.seeds = seeds.into_iter().map(Seed::Address).collect();
         if !self.has_cluster_key {
             // Without a cluster key, the peers have to share the key for sessions.
             let (authorities, certificate, key) = Default::default();

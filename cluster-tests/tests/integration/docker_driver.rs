@@ -44,6 +44,7 @@ fn settings(image: &str) -> DockerSettings {
 
 fn driver(settings: DockerSettings) -> Docker {
     let owner = ContainerOwner {
+        former_clusters: Arc::new(Vec::new),
         peer: "ams-1".parse().expect("a peer"),
         folder: "/var/lib/evenkeel".into(),
         cluster: Arc::new(|| Some(ClusterId([7; 16]))),

@@ -222,6 +222,13 @@ fn unused_peers_with_the_same_seeds_form_one_cluster_and_lose_no_catalog() {
 }
 
 #[test]
+fn any_seeds_found_a_cluster_and_no_copy_or_retirement_loses_a_change() {
+    for seed in seeds(&Vec::from_iter(1..=16), 2_000) {
+        assert_simulation(&format!("--seed {seed} --scenario machine-changes"));
+    }
+}
+
+#[test]
 fn programs_call_no_service_that_has_ended_and_nothing_is_left_of_it() {
     for seed in seeds(&[2], 100) {
         let minutes = minutes(1.5, 5.0);

@@ -45,6 +45,7 @@ mod leader_death;
 mod leaving;
 mod living_catalog;
 mod logins;
+mod machines;
 mod many_nodes;
 mod many_services;
 mod missing_parts;

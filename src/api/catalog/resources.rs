@@ -292,18 +292,18 @@ impl Operation for DeleteResource {
 }
 
 /// The write that has deleted a node, or the plan that removes one which scaling has started.
-#[derive(JsonSchema, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(untagged)]
 // Generated clients expect this schema.
 #[schemars(inline, schema_with = "SchemaGenerator::subschema_for::<WriteReceipt>")]
-enum NodeDeletion {
+pub(crate) enum NodeDeletion {
     Written(WriteReceipt),
     Planned(PlanResponse),
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct DeleteNode {
-    id: String,
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct DeleteNode {
+    pub(crate) id: String,
 }
 
 impl Operation for DeleteNode {

@@ -69,7 +69,7 @@ impl ApiAddress {
     }
 
     /// Returns true if the address is on this machine.
-    fn is_local(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         match self {
             Self::Unix(_) => true,
             Self::Net(address) => match &address.host {

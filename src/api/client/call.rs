@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::connection::ApiConnection;
 use super::error::CliError;
 use super::transport::{ApiRequest, ApiRequestError, StreamEnd, name_for_header, read_lines, send};
+use crate::api::membership::GetCommandSocket;
 use crate::api::operation::error::ErrorResponse;
 use crate::api::operation::input::InputLayout;
 use crate::api::operation::list::ListResponse;
@@ -295,9 +296,15 @@ impl ApiConnection {
         &self,
         operation: &O,
     ) -> Result<Reply<O::Response>, CliError> {
-        self.try_call(operation)
-            .await
-            .map_err(|error| self.explain_command_socket_error(error, O::ROUTE.path))
+        let mut outcome = self.try_call(operation).await;
+        // Without a service manager, the socket is in the data folder, of which only the peer knows the place.
+        if matches!(outcome, Err(ApiCallError::Rejected(StatusCode::NOT_FOUND, _)))
+            && let Ok(reply) = self.try_call(&GetCommandSocket {}).await
+            && self.switch_to_command_socket(reply.read_verbatim()?.path)
+        {
+            outcome = self.try_call(operation).await;
+        }
+        outcome.map_err(|error| self.explain_command_socket_error(error, O::ROUTE.path))
     }
 
     fn explain_command_socket_error(&self, error: ApiCallError, path: &str) -> CliError {
@@ -310,8 +317,8 @@ impl ApiConnection {
             }
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) => CliError::new(
                 "This command works only at the command socket of a peer of this version",
-                "Run it with sudo on the machine of the peer, without --api and without a context. If the peer has \
-                 its own id or data_dir, add --api unix:DATA_FOLDER/commands.sock.",
+                "Run it on the machine of the peer, with sudo or as the user that runs the peer, and without a context. \
+                 If the API needs a login, add --api unix:DATA_FOLDER/commands.sock.",
             ),
             error => error.into_cli_error(self, path),
         }

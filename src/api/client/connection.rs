@@ -3,6 +3,7 @@
 //! Passwords and tokens are never arguments, because every process of the machine can read the command line of another.
 
 use std::fmt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -47,6 +48,9 @@ pub(crate) struct ApiConnection {
     /// once.
     #[arg(skip)]
     target: Arc<OnceLock<ApiTarget>>,
+    /// The command socket of the peer at that address, once a command has needed it. It takes the place of `target`.
+    #[arg(skip)]
+    command_socket: Arc<OnceLock<ApiTarget>>,
 }
 
 /// Address and credentials for requests to the API.
@@ -100,11 +104,28 @@ impl ApiConnection {
     /// Returns the address and credentials for requests. The first call reads files, and prompts for the password if no
     /// option has it.
     pub(crate) fn load_address_and_credentials(&self) -> Result<&ApiTarget, ConnectionOptionsError> {
-        if let Some(target) = self.target.get() {
+        if let Some(target) = self.command_socket.get().or(self.target.get()) {
             return Ok(target);
         }
         let target = self.resolve()?;
         Ok(self.target.get_or_init(|| target))
+    }
+
+    /// Sends all further requests to this command socket, if the API is on this machine and this user may connect.
+    /// Returns true if it does.
+    pub(super) fn switch_to_command_socket(&self, path: PathBuf) -> bool {
+        let is_local = self.target.get().is_some_and(|target| target.address.is_local());
+        let is_open = || UnixStream::connect(&path).is_ok();
+        if !is_local || !path.ends_with(config::COMMAND_SOCKET) || !is_open() {
+            return false;
+        }
+        let target = ApiTarget {
+            address: ApiAddress::Unix(path),
+            authorization: None,
+            tls: None,
+            peers: PeerChoice::default(),
+        };
+        self.command_socket.set(target).is_ok()
     }
 
     /// Returns true if neither an option nor a context names an API, and the user may not use the socket of the peer on

@@ -267,6 +267,11 @@ impl Operation for RemoveElector {
         call.require_address_of_peer()?;
         wait_until_leader_state_settles(handles).await;
         let state = handles.state();
+        // The electors answer such a peer with a refusal, so gossip does not show them.
+        if let Some(conflict) = state.own_id_conflict() {
+            let reason = format!("{}. {}", conflict.cause(), conflict.remedy());
+            return Err(electors_error(&ChangeElectorsError::Declined(reason)));
+        }
         if let Some(reason) = reason_to_keep_elector(&state.members.own().id, &peer, &state.peers) {
             return Err(electors_error(&ChangeElectorsError::Declined(reason)));
         }

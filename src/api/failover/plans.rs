@@ -23,17 +23,17 @@ use crate::api::operation::{
 #[schemars(rename = "MoveAsked")]
 pub(crate) struct MoveNode {
     /// The node to move.
-    pub(super) node: String,
+    pub(crate) node: String,
     /// Target server; default: the best one that responds.
     #[cfg_attr(feature = "cli", arg(long, value_name = "SERVER"))]
-    pub(super) to: Option<String>,
+    pub(crate) to: Option<String>,
     /// Default: `failover.mode` of the pool.
     #[cfg_attr(feature = "cli", arg(skip))]
-    pub(super) mode: Option<FailoverMode>,
+    pub(crate) mode: Option<FailoverMode>,
     /// Ignore the limits `moves_per_hour` and `cooldown` of the pool.
     #[cfg_attr(feature = "cli", arg(long))]
     #[serde(default)]
-    pub(super) ignore_limits: bool,
+    pub(crate) ignore_limits: bool,
 }
 
 impl Operation for MoveNode {

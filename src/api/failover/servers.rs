@@ -15,15 +15,15 @@ use crate::api::operation::{
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Blacklist")]
-pub(super) struct BlacklistServer {
+pub(crate) struct BlacklistServer {
     /// The server to exclude: the id of a `[[server]]`.
-    pub(super) server: String,
+    pub(crate) server: String,
     /// Duration, such as 24h; default: until the server is removed from the blacklist.
     #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
-    pub(super) duration: Option<String>,
+    pub(crate) duration: Option<String>,
     /// Reason, shown to other operators.
     #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
-    pub(super) reason: Option<String>,
+    pub(crate) reason: Option<String>,
 }
 
 impl Operation for BlacklistServer {

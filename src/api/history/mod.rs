@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use self::filter::{HistoryScope, page_response};
 use super::metrics::writer::{EncodeResult, MetricReader, MetricsWriter};
 use super::operation::{
-    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, TimeText, endpoints_of, find_peer,
-    rfc3339_from_ms,
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, TimeText, endpoints_of,
+    find_present_or_retired_peer, rfc3339_from_ms,
 };
 use crate::peer::Handles;
 
@@ -72,7 +72,7 @@ impl Operation for ListSamples {
         let peer = self
             .peer
             .as_deref()
-            .map(|id| find_peer(&call.handles, id))
+            .map(|id| find_present_or_retired_peer(&call.handles, id))
             .transpose()?;
         let (page, missing) = call.handles.samples(query, peer.as_ref()).await;
 

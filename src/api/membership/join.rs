@@ -137,8 +137,11 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         warnings.extend(ordinary_peer_warning(args.region.as_ref(), &details));
     }
 
-    let is_new_member = !is_member(&machine, &details);
+    let is_new_member = !is_member(&machine, &details) || has_separate_catalog(args, &machine);
     if is_new_member {
+        if !is_member(&machine, &details) {
+            check_that_cluster_is_left(&machine)?;
+        }
         check_that_nothing_is_lost(args, &machine)?;
     }
 
@@ -309,13 +312,25 @@ fn is_member(machine: &MachineResponse, details: &ClusterDetails) -> bool {
     machine.election.cluster_id.is_some() && machine.election.cluster_id == details.cluster_id
 }
 
-fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Result<(), CliError> {
+/// Returns true if the catalog of a machine must not enter the cluster, although it has the id of that cluster. A clone
+/// that has run alone may have a higher revision, and would then overrule the others.
+fn has_separate_catalog(args: &JoinArgs, machine: &MachineResponse) -> bool {
+    let has_led_alone =
+        !machine.has_cluster && machine.election.electors.iter().all(|elector| elector.id == machine.id);
+    // A machine that reaches other peers has joined in an earlier run of this command.
+    has_led_alone || (args.discard && machine.others.is_empty())
+}
+
+fn check_that_cluster_is_left(machine: &MachineResponse) -> Result<(), CliError> {
     let has_other_electors = machine.election.electors.iter().any(|elector| elector.id != machine.id);
     let is_alone = !has_other_electors && machine.others.is_empty();
     if machine.has_cluster && machine.election.cluster_id.is_some() && !is_alone {
         return Err(CliError::new("This peer is in another cluster", leave_hint(machine)));
     }
+    Ok(())
+}
 
+fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Result<(), CliError> {
     if machine.has_data && !args.discard {
         let hint = if args.carry_to.is_empty() {
             "To keep them, run `evenkeel invite` here, and `evenkeel join` on the others. To give them up, add \
@@ -353,7 +368,7 @@ fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) ->
     let is_id_taken = is_elsewhere && !machine.has_cluster;
 
     if details.inviter == machine.id || is_id_taken {
-        let hint = "Give this machine another host name, or set `id` in [peer]. Then restart the peer, and join again.";
+        let hint = "Run `sudo evenkeel rename NEW-ID` on this machine, and join again.";
         return Err(CliError::new(
             format_args!("The cluster has a peer with the id {} already", machine.id),
             hint,

@@ -5,28 +5,27 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 
 use clap::Args;
-use evenkeel_core::model::PeerId;
 use serde_json::json;
 
 use super::machine::MachineArgs;
 use super::settings_file::{SettingsFile, file_error};
 use super::{MachineResponse, carrier_settings};
-use crate::api::addresses::command::move_and_wait;
-use crate::api::client::{ApiConnection, CliError, confirm, format_warnings, report_progress};
-use crate::api::election::{AddElector, RemoveElector};
+use crate::api::client::{CliError, confirm, format_warnings, report_progress};
+use crate::api::retirement::command::{Retiring, describe_plan, list_warnings};
 use crate::peer::NextStart;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Hands over the vote and the floating addresses of this peer, turns [cluster] and [[address]] in its settings into \
+Retires this peer as `evenkeel retire` does. Then it turns [cluster] and [[address]] in its settings into \
 comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other running peer has \
-all of these data, it keeps them. It restores the settings that `join --carry-to` has changed.
+all of these data, it keeps them. It restores the settings that `join --carry-to` has changed. If flags or variables put \
+the peer into its cluster, you have to start it again without them.
 Take the machine out of your DNS records first. If somebody else may have had its key, change the key of the cluster.")]
 pub(crate) struct LeaveArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Leave even if the vote, the addresses or the users and certificates cannot be handed over
+    /// Leave even if something cannot be handed over, such as the vote or the users and certificates
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -45,7 +44,12 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         );
     }
 
-    let mut file = args.machine.read_settings(&machine)?;
+    // This command can change neither flags nor variables.
+    let file = if machine.setup.has_cluster_outside_file {
+        None
+    } else {
+        Some(args.machine.read_settings(&machine)?)
+    };
     // The data go only if a running peer has all of them. A witness has the catalog, but no users or keys.
     let keeps_data = !has_other_running_server(&machine) || machine.has_only_secrets;
     let consequence = if keeps_data {
@@ -53,14 +57,18 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     } else {
         "deletes its catalog and users"
     };
+    let retiring = Retiring::new(&request.api, id.as_str(), args.force);
     if !args.yes {
+        if !is_last_server(&machine) && !request.json {
+            report_progress(describe_plan(&retiring.read_plan().await?).trim_end());
+        }
         confirm(
             request,
             &format!("Take {id} out of its cluster? It then runs alone, and {consequence}."),
         )?;
     }
 
-    let mut warnings = match hand_over(&request.api, &machine).await {
+    let mut warnings = match hand_over(&retiring, &machine).await {
         Ok(warnings) => warnings,
         Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
         Err(error) => {
@@ -76,6 +84,17 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         }
     };
 
+    let next_start = if keeps_data { NextStart::Keep } else { NextStart::Delete };
+    let Some(mut file) = file else {
+        args.machine.prepare_next_start(next_start).await?;
+        let text = format!(
+            "{id} is retired. Stop it now: its cluster comes from flags or variables, such as --seeds. If you start it \
+             without them, it runs alone, and {consequence}.\n"
+        );
+        let json = json!({ "id": id, "changed": true, "must_stop": true, "warnings": warnings });
+        return request.print(&json, &(text + &format_warnings(&warnings)));
+    };
+
     warnings.extend(carrier_settings::restore(&mut file, is_port_taken)?);
 
     // With the catalog that it keeps, the peer would claim a shared address that the others may still use.
@@ -86,7 +105,6 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         warnings.push(warning.to_owned());
     }
 
-    let next_start = if keeps_data { NextStart::Keep } else { NextStart::Delete };
     args.machine.prepare_next_start(next_start).await?;
     remove_cluster_settings(&mut file, &machine)?;
     args.machine.restart(&machine).await?;
@@ -141,9 +159,8 @@ fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -
     Ok(())
 }
 
-/// Moves the floating addresses and the vote of this peer to other peers. Fails if this peer has the only reachable
-/// copy of data that the cluster needs. Returns warnings about the electors that are left.
-async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
+/// Retires this peer, unless its cluster ends with it. Returns the warnings.
+async fn hand_over(retiring: &Retiring<'_>, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
     if is_last_server(machine) {
         if machine.others.is_empty() {
             return Ok(Vec::new());
@@ -156,42 +173,5 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
     if machine.others.is_empty() {
         return Err(CliError::new("No other peer of the cluster is running", ""));
     }
-    if machine.has_only_secrets {
-        return Err(CliError::new(
-            "No other running peer keeps the users and certificates",
-            "",
-        ));
-    }
-
-    for address in &machine.held_addresses {
-        move_and_wait(api, *address, None).await?;
-    }
-
-    hand_over_vote(api, machine).await
-}
-
-/// Removes this peer from the electors, after adding a successor if there is one. Returns the warnings of the removal.
-async fn hand_over_vote(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
-    let electors = &machine.election.electors;
-    let is_elector = |id: &PeerId| electors.iter().any(|elector| elector.id == *id);
-    if !is_elector(&machine.id) {
-        return Ok(Vec::new());
-    }
-
-    let may_succeed = |id: &&PeerId| !is_elector(id) && !machine.setup.carriers.contains(*id);
-    if let Some(successor) = machine.others.iter().find(may_succeed) {
-        report_progress(format_args!("Giving the vote to {successor}"));
-        api.call(&AddElector {
-            id: successor.to_string(),
-        })
-        .await?;
-    }
-
-    let changed = api
-        .call(&RemoveElector {
-            peer: machine.id.to_string(),
-            forget: false,
-        })
-        .await?;
-    Ok(Vec::from_iter(changed.read()?.warning))
+    Ok(list_warnings(&retiring.carry_out().await?))
 }

@@ -1,6 +1,7 @@
-//! The operations and commands that add a machine to a cluster or remove it. They work only at the command socket.
+//! The operations and commands that add a machine to a cluster or remove it. They work only at the command socket,
+//! except for the one that says where that is.
 //!
-//! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
+//! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs`, `leave.rs` and `rename.rs`, by way of
 //! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer. `witness.rs`,
 //! `carrier.rs`, `carrier_settings.rs`, `port_test.rs`, `own_address.rs`, `catalog_template.rs` and `gaps.rs` are steps
 //! of `join`, which decide by the facts in `setup.rs`. `guest_requests.rs` is the inviting peer's side of `carrier.rs`.
@@ -28,6 +29,8 @@ mod new_cluster;
 mod own_address;
 #[cfg(feature = "cli")]
 mod port_test;
+#[cfg(feature = "cli")]
+pub(crate) mod rename;
 #[cfg(feature = "cli")]
 mod settings_file;
 mod setup;
@@ -62,10 +65,17 @@ use crate::api::election::LeaderResponse;
 use crate::api::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, parse_duration_field, whole_ms,
 };
+use crate::config::COMMAND_SOCKET;
 use crate::peer::{BoundListener, ClusterSettings, Handles, NextStart};
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    endpoints_of![GetMachine, PrepareNextStart, CreateInvitation, RevokeInvitations]
+    endpoints_of![
+        GetMachine,
+        GetCommandSocket,
+        PrepareNextStart,
+        CreateInvitation,
+        RevokeInvitations
+    ]
 }
 
 const VALIDITY_DEFAULT: Duration = Duration::from_secs(15 * 60);
@@ -95,8 +105,6 @@ struct MachineResponse {
     others: Vec<PeerId>,
     /// The other peers that it knows, and that do not run.
     dead: Vec<PeerId>,
-    /// The floating addresses that it holds.
-    held_addresses: Vec<IpAddr>,
     election: LeaderResponse,
     setup: MachineSetup,
 }
@@ -147,17 +155,38 @@ impl Operation for GetMachine {
             adds_electors,
             others: living_peers(&state.peers).filter(is_permanent).cloned().collect(),
             dead: handles.dead_peers().iter().filter(is_permanent).cloned().collect(),
-            held_addresses: held_addresses(handles),
             election: LeaderResponse::from_handles(handles),
             setup: MachineSetup::from_call(call),
         })
     }
 }
 
-/// Returns the floating addresses that this peer holds.
-fn held_addresses(handles: &Handles) -> Vec<IpAddr> {
-    let addresses = handles.addresses.list().into_iter();
-    addresses.filter(|(_, is_held)| *is_held).map(|(ip, _)| ip).collect()
+/// The place of the socket for commands, for a command that has found only the API of a peer.
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetCommandSocket {}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CommandSocket")]
+pub(crate) struct CommandSocketResponse {
+    pub(crate) path: PathBuf,
+}
+
+impl Operation for GetCommandSocket {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/command-socket",
+        "Get the path of the socket for commands in the data folder",
+    );
+    type Response = CommandSocketResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let path = data_folder_path(&call.handles).join(COMMAND_SOCKET);
+        Ok(CommandSocketResponse { path })
+    }
+}
+
+fn data_folder_path(handles: &Handles) -> PathBuf {
+    let path = handles.data_folder.path();
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// Returns the absolute path of the file from which the peer has read its settings.

@@ -19,7 +19,7 @@ pub(super) struct NetworkPosition {
     pub(super) seen_at: IpAddr,
     /// The address from which it sends to the inviting peer.
     pub(super) source: Option<IpAddr>,
-    /// The address of its default route, which a peer advertises by itself.
+    /// The address of its default route, which a peer advertises by itself if a seed is behind that route.
     pub(super) outgoing: Option<IpAddr>,
     /// The value of `cluster.listen`, from the command or the file.
     pub(super) listen: Option<SocketAddr>,
@@ -56,7 +56,7 @@ impl NetworkPosition {
         }
 
         // Without `advertise`, a peer follows a new address from DHCP at its next start.
-        let finds_address = listen_ip.is_some() || self.outgoing == Some(ip);
+        let finds_address = listen_ip.is_some() || (self.outgoing == Some(ip) && self.source == Some(ip));
         Ok(AddressArgs {
             listen,
             advertise: (!finds_address).then_some(ip),

@@ -1,9 +1,11 @@
 //! The facts about the process, the settings and the catalog of a peer that `join` and `leave` need.
 
+use std::path::PathBuf;
+
 use evenkeel_cluster::catalog::elector_candidates;
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::{Catalog, CheckKind, PeerId, SharedKind, Transport};
-use evenkeel_core::settings::ValueOrigin;
+use evenkeel_core::settings::{Setting, ValueOrigin};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,18 @@ pub(super) struct MachineSetup {
     pub(super) has_listener_outside_file: bool,
     /// True if a flag or a variable sets its region.
     pub(super) has_region_outside_file: bool,
+    /// True if a flag or a variable sets its id.
+    #[serde(default)]
+    pub(super) has_id_outside_file: bool,
+    /// True if flags or variables would keep it in its cluster even if its file had no `[cluster]`.
+    #[serde(default)]
+    pub(super) has_cluster_outside_file: bool,
+    /// Its data folder, if the name of that is made of its id.
+    #[serde(default)]
+    pub(super) folder_named_after_id: Option<PathBuf>,
+    /// True if the others refuse it, because a running peer has its id.
+    #[serde(default)]
+    pub(super) is_id_taken: bool,
     /// The running peers, including this one, that only carry traffic: they are in a private region, without listeners.
     pub(super) carriers: Vec<PeerId>,
     /// The running peers, including this one, that get no vote because their region is private.
@@ -53,6 +67,10 @@ impl MachineSetup {
             is_ready: handles.ready().is_ok(),
             has_listener_outside_file: has_listener_outside_file(call),
             has_region_outside_file: is_set_outside_file(call, |key| key == "peer.region"),
+            has_id_outside_file: is_set_outside_file(call, |key| key == "peer.id"),
+            has_cluster_outside_file: is_set_outside_file(call, |key| key.starts_with("cluster.")),
+            folder_named_after_id: find_folder_named_after_id(call),
+            is_id_taken: state.own_id_conflict().is_some(),
             private_non_voters: find_private_non_voters(&state),
             has_chosen_electors: target_electors.is_some_and(|electors| electors.len() >= 3),
             awaits_catalog: !state.applied.is_current(&state.election),
@@ -105,6 +123,13 @@ fn find_private_non_voters(state: &State) -> Vec<PeerId> {
         }
     }
     non_voters
+}
+
+fn find_folder_named_after_id(call: &Call) -> Option<PathBuf> {
+    let is_written = |setting: &Setting| setting.key == "peer.data_dir" && setting.origin != ValueOrigin::Default;
+    let folder = super::data_folder_path(&call.handles);
+    let has_id = folder.to_string_lossy().ends_with(call.handles.id.as_str());
+    (has_id && !call.api.settings.load().iter().any(is_written)).then_some(folder)
 }
 
 fn has_listener_outside_file(call: &Call) -> bool {

@@ -107,6 +107,13 @@ pub(crate) fn find_peer(handles: &Handles, id: &str) -> Result<PeerId, ApiError>
     )
 }
 
+/// Like `find_peer`, for questions about the past. It also knows the peers that have retired.
+pub(crate) fn find_present_or_retired_peer(handles: &Handles, id: &str) -> Result<PeerId, ApiError> {
+    let state = handles.state();
+    let present = state.peers.iter().map(|peer| &peer.id).chain([&handles.id]);
+    find_name("peer", id, present.chain(state.retired.keys()))
+}
+
 /// Nodes with their pools, by region. Contains only one pool if a request names one.
 pub(crate) type NodesByRegion<'v> = BTreeMap<&'v RegionName, Vec<PoolNode<'v>>>;
 

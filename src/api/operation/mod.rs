@@ -48,8 +48,8 @@ pub(crate) use self::input::{
 };
 pub(crate) use self::list::{ListResponse, PageRequest};
 pub(crate) use self::lookup::{
-    PoolNode, find_catalog_pool, find_name, find_node, find_peer, find_pool, find_pool_view, group_by_region,
-    parse_node_filter, parse_node_id, parse_pool_filter, scaled_regions,
+    PoolNode, find_catalog_pool, find_name, find_node, find_peer, find_pool, find_pool_view,
+    find_present_or_retired_peer, group_by_region, parse_node_filter, parse_node_id, parse_pool_filter, scaled_regions,
 };
 pub(crate) use self::streaming::{stream_channel, streaming_response};
 pub(crate) use self::values::{

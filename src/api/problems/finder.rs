@@ -79,7 +79,8 @@ impl Problems {
         let mut shown = ClusterProblems::new(own.clone(), &handles.state()).merged();
         merge_alerts(&mut shown, &alerts, &handles.view.load(), now.ms_at(handles.started));
         times.update(&mut shown, now.ms);
-        shown.sort_by_key(|problem| problem.severity);
+        // A region that is down explains most of the others.
+        shown.sort_by_key(|problem| (problem.severity, problem.code != ProblemCode::RegionDown));
         FoundProblems { own, shown, alerts }
     }
 
@@ -168,6 +169,7 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
     found.extend(handles.limits.problems());
     found.extend(handles.maintenance.problems());
     found.extend(setup::setup_problems(handles, &view));
+    found.extend(problems::dead_regions(&view, &state, now));
     found.extend(problems::region_problems(&view, managed, now.at));
     let home = view.members().default_node_region();
     found.extend(problems::server_problems(&state.applied.catalog, managed, home, now.ms));

@@ -48,11 +48,15 @@ impl Link for FixedLink {
         unreachable!("the API does not wait for events of links");
     }
 
-    fn set_cluster_id(&self, _: ClusterId) {
+    fn identify(&self, _: std::net::SocketAddr) -> Option<PeerId> {
+        unreachable!("the API dials no peer");
+    }
+
+    fn set_cluster_id(&self, _: Option<ClusterId>) {
         unreachable!("the API does not set the cluster id");
     }
 
-    fn set_wan_peers(&self, _: std::collections::BTreeSet<PeerId>, _: evenkeel_cluster::link::LinkTiming) {
+    fn set_timings(&self, _: std::collections::BTreeMap<PeerId, evenkeel_cluster::link::LinkTiming>) {
         unreachable!("the API changes no timers");
     }
 
@@ -115,6 +119,8 @@ pub(crate) fn in_cluster() -> Handles {
             count: 3,
             last: now,
         }],
+        silent_addresses: Vec::new(),
+        taken_ids: Vec::new(),
         counts,
         aliases: Vec::new(),
         cluster_id: None,

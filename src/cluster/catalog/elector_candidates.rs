@@ -51,7 +51,7 @@ pub fn elector_candidates(state: &State) -> Vec<&PeerId> {
         }
     }
 
-    candidates.retain(|id| !electors.contains(id));
+    candidates.retain(|id| !electors.contains(id) && !state.is_retired(id));
     candidates.sort_unstable();
     candidates
 }

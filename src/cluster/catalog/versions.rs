@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
-use evenkeel_core::sys::{self, DurableFile};
+use evenkeel_core::sys::{self, DurableError, DurableFile};
 
 use super::json::{self, Etag, JsonObject};
 use super::replicated_value::{CatalogBody, CatalogHistoryEntry};
@@ -126,6 +126,35 @@ impl VersionStore {
             sys::lock(&self.unwritten_texts).retain(|unwritten| *unwritten != text);
         }
         outcome
+    }
+
+    /// Returns the desired states and the texts in `history` that this peer should have, and lacks. Blocks.
+    pub(super) fn find_missing(&self, history: &[CatalogHistoryEntry]) -> (BTreeSet<Etag>, Vec<TextHash>) {
+        let lacks_file = |prefix, etag| self.file(prefix, etag).is_some_and(|file| !file.path().exists());
+        // What is not written yet is read first, because it leaves these lists only when its file exists.
+        let unwritten: BTreeSet<Etag> = sys::lock(&self.unwritten).keys().copied().collect();
+        let unwritten_texts: Vec<TextHash> = sys::lock(&self.unwritten_texts).iter().map(CatalogText::hash).collect();
+
+        let etags = history.iter().map(|record| record.etag);
+        let missing_states = etags.filter(|etag| !unwritten.contains(etag) && lacks_file(DESIRED, *etag));
+        let hashes = history.iter().filter_map(|record| record.text);
+        let mut missing_texts: Vec<TextHash> = hashes
+            .filter(|hash| !unwritten_texts.contains(hash) && lacks_file(TEXT, hash.0))
+            .collect();
+        missing_texts.dedup();
+        (missing_states.collect(), missing_texts)
+    }
+
+    /// Saves a desired state that another peer has sent. Blocks.
+    pub(super) fn save_fetched(&self, etag: Etag, desired: &JsonObject) -> Result<(), DurableError> {
+        self.file(DESIRED, etag)
+            .map_or(Ok(()), |file| file.replace(&json::encode_canonical(desired)))
+    }
+
+    /// Saves a text that another peer has sent. Blocks.
+    pub(super) fn save_fetched_text(&self, text: &CatalogText) -> Result<(), DurableError> {
+        self.file(TEXT, text.hash().0)
+            .map_or(Ok(()), |file| file.replace(&text.encode()))
     }
 
     /// Returns the text with this hash, or `None` if this peer does not have it. Blocks.

@@ -5,7 +5,9 @@
 //! ballot. A peer without a ballot counts as one that forgot its vote, never as one that has not voted.
 
 use evenkeel_core::model::bounds::BALLOT_BYTES_MAX;
-use evenkeel_core::model::{Electors, EntryHeader, EntryId, MinElectionTimeout, PeerId, Term, ValueHash};
+use evenkeel_core::model::{
+    ClusterId, Electors, EntryHeader, EntryId, MinElectionTimeout, PeerId, Revision, Term, ValueHash,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{BallotMemory, WireError, read_record, write_record};
@@ -92,14 +94,15 @@ impl Ballot {
         }
     }
 
-    /// Puts this peer in the place of the only elector. That is for a peer without a cluster: it is its only elector,
-    /// also after its id has changed with the host name of its machine.
-    pub(super) fn rename_only_elector(&mut self, own: &PeerId) {
-        for entry in [&mut self.accepted, &mut self.committed].into_iter().flatten() {
-            if entry.electors.len() == 1 {
-                entry.electors = Electors::alone(own.clone());
-            }
-        }
+    /// Returns the revision of the committed value; 0 without one.
+    pub(super) fn committed_revision(&self) -> Revision {
+        self.committed.as_ref().map(|entry| entry.revision).unwrap_or_default()
+    }
+
+    /// Returns the id of the cluster, once a first value was accepted.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        let newest = self.accepted.as_ref().or(self.committed.as_ref());
+        newest.map(|entry| entry.cluster)
     }
 
     /// Returns the hashes of the values that must be on disk for this ballot.
@@ -195,8 +198,6 @@ fn checksum(body: &[u8]) -> [u8; 8] {
 #[cfg(any(test, fuzzing))]
 pub(super) mod samples {
     use std::time::Duration;
-
-    use evenkeel_core::model::{ClusterId, Revision};
 
     use super::*;
 

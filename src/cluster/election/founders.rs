@@ -1,19 +1,28 @@
 //! The first electors of a new cluster: a list that each peer must determine itself, before it knows all others.
 //!
-//! The functions are pure: the known peers and the addresses of the seeds are arguments, and the result is the list, or
-//! the reason why it is incomplete. Nothing is guessed. Two peers with different lists never agree on anything, which
-//! is safe. But lists that lack the peers that were late would create two clusters.
+//! A seed stands for the peer that answers there. The founders are the peers at the seeds of this peer, the peers at
+//! their seeds, and so on. Each peer publishes what it has found at its own seeds in a [`SeedReport`].
+//!
+//! The reports of others only add founders, so a peer need not wait for them: a cluster is founded only when all peers
+//! on a list have the same list, and each of them has then found all its own seeds on it.
+//!
+//! The functions are pure. Two peers with different lists never agree on anything, which is safe. But lists that lack
+//! the peers that were late would create two clusters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
 
-use evenkeel_core::model::{Electors, ElectorsError, PeerId};
+use evenkeel_core::model::{Electors, ElectorsError, PeerId, sanitize_line};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of addresses in a report, so that it fits into a value of gossip.
+const REPORTED_ADDRESSES_MAX: usize = 48;
 
 /// The setting that defines the first electors.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Founders {
-    /// The peers at the seed addresses. Without seeds, this peer is the only elector.
+    /// The peers to which the seeds lead. Without seeds, this peer is the only elector.
     Seeds,
     /// The listed peers.
     Named(Electors),
@@ -23,27 +32,80 @@ pub enum Founders {
     Nobody,
 }
 
-/// A peer and the address on which others connect to it.
-pub type PeerAddress<'a> = (&'a PeerId, SocketAddr);
+/// The peers that one peer has found at its seeds.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct SeedReport {
+    /// The addresses of the seeds at which a peer with a data folder has answered.
+    found: BTreeMap<SocketAddr, PeerId>,
+    /// A seed that leads to no peer yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent: Option<String>,
+}
+
+/// A seed, and what answers at each of its addresses.
+#[derive(Clone, Debug)]
+pub(super) struct SeedAnswers {
+    /// The seed as the settings have it.
+    pub(super) seed: String,
+    pub(super) answers: Vec<(SocketAddr, SeedAnswer)>,
+}
+
+/// The result of dialing one address of a seed.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum SeedAnswer {
+    Silent,
+    /// A peer without a data folder, which cannot be an elector.
+    Transient,
+    Peer(PeerId),
+    /// This peer, at an address of another device, such as a router or a load balancer.
+    ItselfFromOutside,
+}
+
+/// The other living peers with a data folder, each with its report if it has published one.
+pub(super) type OtherPeers<'p> = BTreeMap<&'p PeerId, Option<&'p SeedReport>>;
 
 /// The reason why the list is not known yet, or cannot be determined.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FoundersError {
     /// The host name of a seed does not resolve yet.
     #[error("seed {0} has no address yet; check that its name resolves on this machine")]
-    Unresolved(usize),
-    /// A seed resolves to several peers, so the electors are ambiguous.
-    #[error(
-        "seed {0} resolves to several addresses; name the peers that vote with \
-         `cluster.electors`, or say how many peers there are with `cluster.expect`"
-    )]
-    Several(usize),
+    Unresolved(String),
     /// No peer is known at the address of a seed yet.
     #[error(
         "no peer has responded at seed {0} yet; check that it is running, and see `evenkeel peers` for refused \
             connections"
     )]
-    Unmet(SocketAddr),
+    Unmet(String),
+    /// Another founder has a seed that leads to no peer.
+    #[error("no peer has responded to {peer} at its seed {seed} yet; start that peer, or correct the seeds of {peer}")]
+    UnmetElsewhere {
+        /// The founder that waits.
+        peer: PeerId,
+        /// The seed for which it waits.
+        seed: String,
+    },
+    /// The only seed may be a load balancer, behind which several peers would each found a cluster.
+    #[error(
+        "seed {0} leads to this peer, but is no address of its machine. If it is forwarded to this peer alone, start \
+         another peer with the same seed, or set `cluster.advertise` to it. If it is a load balancer, set \
+         `cluster.expect` to the number of peers"
+    )]
+    OnlyItself(SocketAddr),
+    /// Two lists of seeds have no peer in common, so that they would found two clusters.
+    #[error(
+        "the seeds disagree: those of {} lead only to {}, and those of {} only to {}. Write the same `cluster.seeds` \
+         on all of these machines, such as {suggestion}, and restart them",
+        .one.0, .one.1, .other.0, .other.1
+    )]
+    Disagreement {
+        /// A peer, and the founders to which its seeds lead.
+        one: (PeerId, Electors),
+        /// Another peer, and its founders.
+        other: (PeerId, Electors),
+        /// A list of seeds that names both groups.
+        suggestion: String,
+    },
     /// Fewer peers are known than expected.
     #[error("{known} of {expected} expected peers are known; start the others")]
     Fewer {
@@ -72,200 +134,333 @@ pub enum FoundersError {
     #[error("no seed has a data folder; add the address of a peer that has one to the seeds, such as this one")]
     Transient,
     /// The peers cannot be electors, for example because there are too many.
-    #[error(transparent)]
+    #[error("{0}; name the peers that vote with `cluster.electors`")]
     Electors(#[from] ElectorsError),
 }
 
+impl SeedAnswers {
+    /// Returns true if all addresses of one family have answered. A machine with addresses of both families may
+    /// listen at only one.
+    fn is_met(&self) -> bool {
+        [true, false].into_iter().any(|is_ipv4| {
+            let mut of_family = self
+                .answers
+                .iter()
+                .filter(|(address, _)| address.is_ipv4() == is_ipv4)
+                .peekable();
+            of_family.peek().is_some() && of_family.all(|(_, answer)| *answer != SeedAnswer::Silent)
+        })
+    }
+
+    fn describe_silence(&self) -> FoundersError {
+        match self.answers.iter().find(|(_, answer)| *answer == SeedAnswer::Silent) {
+            None => FoundersError::Unresolved(self.seed.clone()),
+            Some((address, _)) if address.to_string() == self.seed => FoundersError::Unmet(self.seed.clone()),
+            Some((address, _)) => FoundersError::Unmet(format!("{} ({address})", self.seed)),
+        }
+    }
+}
+
+/// Returns the peers with a data folder at these seeds, each with the address at which it has answered.
+fn peers_at<'s>(own: &'s PeerId, seeds: &'s [SeedAnswers]) -> impl Iterator<Item = (SocketAddr, &'s PeerId)> {
+    let answers = seeds.iter().flat_map(|seed| &seed.answers);
+    answers.filter_map(move |(address, answer)| match answer {
+        SeedAnswer::Peer(peer) => Some((*address, peer)),
+        SeedAnswer::ItselfFromOutside => Some((*address, own)),
+        SeedAnswer::Silent | SeedAnswer::Transient => None,
+    })
+}
+
+impl SeedReport {
+    /// Creates the report of the peer `own`.
+    pub(super) fn new(own: &PeerId, seeds: &[SeedAnswers]) -> Self {
+        let found = peers_at(own, seeds).take(REPORTED_ADDRESSES_MAX);
+        Self {
+            found: found.map(|(address, peer)| (address, peer.clone())).collect(),
+            silent: seeds.iter().find(|seed| !seed.is_met()).map(|seed| seed.seed.clone()),
+        }
+    }
+
+    /// Returns true if the reporting peer has found `peer` at this address.
+    pub(super) fn has_found(&self, peer: &PeerId, address: SocketAddr) -> bool {
+        self.found.get(&address) == Some(peer)
+    }
+}
+
 impl Founders {
-    /// Returns the first electors. `seeds` has the current addresses of each seed, in the order of the settings, and
-    /// `other_peers` all other living peers.
-    pub fn electors(
+    /// Returns the first electors, as far as the peer `own` knows them.
+    pub(super) fn electors(
         &self,
-        own: PeerAddress<'_>,
-        seeds: &[Vec<SocketAddr>],
-        other_peers: &[PeerAddress<'_>],
+        own: &PeerId,
+        seeds: &[SeedAnswers],
+        others: &OtherPeers<'_>,
     ) -> Result<Electors, FoundersError> {
         match self {
             Self::Named(electors) => Ok(electors.clone()),
             Self::Nobody => Err(FoundersError::Existing),
-            Self::Seeds if seeds.is_empty() => Ok(Electors::alone(own.0.clone())),
-            Self::Seeds => electors_at_seeds(own, seeds, other_peers),
+            Self::Seeds => electors_at_seeds(own, seeds, others),
             Self::Expect(expected) => {
-                let all: BTreeSet<&PeerId> = std::iter::once(&own)
-                    .chain(other_peers)
-                    .map(|(peer, _)| *peer)
-                    .collect();
-                let known = all.len();
+                let known = others.len() + 1;
                 let expected = usize::from(expected.get());
 
                 match known.cmp(&expected) {
                     std::cmp::Ordering::Less => Err(FoundersError::Fewer { known, expected }),
                     std::cmp::Ordering::Greater => Err(FoundersError::More { known, expected }),
-                    std::cmp::Ordering::Equal => Ok(Electors::new(all.into_iter().cloned())?),
+                    std::cmp::Ordering::Equal => Ok(Electors::new(others.keys().copied().chain([own]).cloned())?),
                 }
             }
         }
     }
 }
 
-/// Returns the peers at the addresses of the seeds. Each seed must have exactly one address.
-fn electors_at_seeds(
-    own: PeerAddress<'_>,
-    seeds: &[Vec<SocketAddr>],
-    other_peers: &[PeerAddress<'_>],
-) -> Result<Electors, FoundersError> {
-    let (_, own_address) = own;
-    let mut electors = BTreeSet::new();
-
-    for (index, addresses) in seeds.iter().enumerate() {
-        let mut addresses: Vec<SocketAddr> = addresses
-            .iter()
-            .map(|address| advertised_address(*address, own_address))
-            .collect();
-        addresses.dedup();
-        let seed_address = match addresses[..] {
-            [address] => address,
-            [] => return Err(FoundersError::Unresolved(index + 1)),
-            _ => return Err(FoundersError::Several(index + 1)),
-        };
-
-        let (peer, _) = std::iter::once(&own)
-            .chain(other_peers)
-            .find(|(_, address)| *address == seed_address)
-            .ok_or(FoundersError::Unmet(seed_address))?;
-        // Two seeds may be names of the same peer.
-        electors.insert((*peer).clone());
+/// Returns the peers to which the seeds lead, directly or by the seeds of other peers.
+fn electors_at_seeds(own: &PeerId, seeds: &[SeedAnswers], others: &OtherPeers<'_>) -> Result<Electors, FoundersError> {
+    if let Some(silent) = seeds.iter().find(|seed| !seed.is_met()) {
+        return Err(silent.describe_silence());
     }
 
-    Ok(Electors::new(electors)?)
+    let own_report = SeedReport::new(own, seeds);
+    let mut reports = others.clone();
+    reports.insert(own, Some(&own_report));
+
+    let at_own_seeds = peers_at(own, seeds).map(|(_, peer)| peer);
+    let founders = follow_seeds(at_own_seeds.collect(), &reports);
+    if founders.is_empty() {
+        return Err(FoundersError::Transient);
+    }
+    if founders.iter().eq([&own]) {
+        check_that_seed_is_own(own, seeds, others)?;
+    }
+    check_agreement(&reports)?;
+
+    Ok(Electors::new(founders.into_iter().cloned())?)
 }
 
-/// Returns the address on which other peers connect to this seed. On Debian, the name of a machine has a loopback
-/// address in its own hosts file, which only this machine can use. `own`: the address of this peer for the others.
-fn advertised_address(seed: SocketAddr, own: SocketAddr) -> SocketAddr {
-    let is_only_local = seed.ip().is_loopback() && !own.ip().is_loopback();
-    if is_only_local {
-        SocketAddr::new(own.ip(), seed.port())
-    } else {
-        seed
+/// Adds the peers at the seeds of `peers`, the peers at their seeds, and so on.
+fn follow_seeds<'p>(mut peers: BTreeSet<&'p PeerId>, reports: &OtherPeers<'p>) -> BTreeSet<&'p PeerId> {
+    let mut unvisited: Vec<&PeerId> = peers.iter().copied().collect();
+    while let Some(peer) = unvisited.pop() {
+        let Some(Some(report)) = reports.get(peer) else {
+            continue;
+        };
+        for next in report.found.values() {
+            if peers.insert(next) {
+                unvisited.push(next);
+            }
+        }
     }
+    peers
+}
+
+/// Fails if this peer would found a cluster alone, only because an address of another device has led to it.
+fn check_that_seed_is_own(own: &PeerId, seeds: &[SeedAnswers], others: &OtherPeers<'_>) -> Result<(), FoundersError> {
+    // The seeds of another peer lead to this one too, at whichever address.
+    let is_named = |report: &&SeedReport| report.found.values().any(|peer| peer == own);
+    let is_confirmed = others.values().flatten().any(is_named);
+    let mut doubtful = None;
+    for (address, answer) in seeds.iter().flat_map(|seed| &seed.answers) {
+        match answer {
+            SeedAnswer::ItselfFromOutside if !is_confirmed => doubtful = Some(*address),
+            SeedAnswer::ItselfFromOutside | SeedAnswer::Peer(_) => return Ok(()),
+            SeedAnswer::Silent | SeedAnswer::Transient => {}
+        }
+    }
+    doubtful.map_or(Ok(()), |address| Err(FoundersError::OnlyItself(address)))
+}
+
+/// Fails if two peers know all their founders, and these have no peer in common.
+fn check_agreement(reports: &OtherPeers<'_>) -> Result<(), FoundersError> {
+    let is_complete = |peer: &PeerId| matches!(reports.get(peer), Some(Some(report)) if report.silent.is_none());
+
+    let mut groups: Vec<(&PeerId, BTreeSet<&PeerId>)> = Vec::new();
+    for (peer, report) in reports {
+        let Some(report) = report else { continue };
+        let founders = follow_seeds(report.found.values().collect(), reports);
+        if founders.contains(peer) && founders.iter().all(|founder| is_complete(founder)) {
+            groups.push((peer, founders));
+        }
+    }
+
+    for (index, (one, ones)) in groups.iter().enumerate() {
+        let Some((other, others)) = groups[index..].iter().find(|(_, others)| others.is_disjoint(ones)) else {
+            continue;
+        };
+        return Err(FoundersError::Disagreement {
+            one: ((*one).clone(), Electors::new(ones.iter().copied().cloned())?),
+            other: ((*other).clone(), Electors::new(others.iter().copied().cloned())?),
+            suggestion: list_seeds(ones.union(others).copied(), reports),
+        });
+    }
+    Ok(())
+}
+
+/// Returns a value for `cluster.seeds` that names these peers: `["10.0.0.1:7940", "10.0.0.2:7940"]`.
+fn list_seeds<'p>(peers: impl Iterator<Item = &'p PeerId>, reports: &OtherPeers<'_>) -> String {
+    let address_of = |peer: &PeerId| {
+        let mut found = reports.values().flatten().flat_map(|report| &report.found);
+        found
+            .find(|(_, there)| *there == peer)
+            .map(|(address, _)| format!("\"{address}\""))
+    };
+    format!("[{}]", peers.filter_map(address_of).collect::<Vec<_>>().join(", "))
+}
+
+/// Returns what another one of the founders is waiting for.
+pub(super) fn find_waiting_founder(founders: &Electors, others: &OtherPeers<'_>) -> Option<FoundersError> {
+    founders.iter().find_map(|peer| {
+        let seed = (*others.get(peer)?)?.silent.as_ref()?;
+        Some(FoundersError::UnmetElsewhere {
+            peer: peer.clone(),
+            seed: sanitize_line(seed),
+        })
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn id(text: &str) -> PeerId {
-        text.parse().unwrap()
+    /// Returns the id of a peer, which is one letter here.
+    fn id(letter: char) -> PeerId {
+        letter.to_string().parse().unwrap()
     }
 
-    fn at(host: u8) -> SocketAddr {
-        at_port(host, 7940)
+    fn address(letter: char) -> SocketAddr {
+        SocketAddr::from(([10, 0, 0, letter.to_digit(36).unwrap_or(99).try_into().unwrap()], 7940))
     }
 
-    fn at_port(host: u8, port: u16) -> SocketAddr {
-        SocketAddr::from(([10, 0, 0, host], port))
-    }
-
-    /// Returns the electors that peer `ams` at host 1 finds. Hosts are numbers, and a seed is the list of hosts that it
-    /// resolves to.
-    fn electors(founders: &Founders, seeds: &[&[u8]], other_peers: &[(&str, u8)]) -> Result<String, FoundersError> {
-        let seeds: Vec<Vec<SocketAddr>> = seeds
-            .iter()
-            .map(|hosts| hosts.iter().map(|host| at(*host)).collect())
-            .collect();
-        let other_peers: Vec<(PeerId, SocketAddr)> =
-            other_peers.iter().map(|(name, host)| (id(name), at(*host))).collect();
-        let other_peers: Vec<PeerAddress<'_>> = other_peers.iter().map(|(id, address)| (id, *address)).collect();
-        let electors = founders.electors((&id("ams"), at(1)), &seeds, &other_peers)?;
-        Ok(electors.iter().map(PeerId::as_str).collect::<Vec<_>>().join(" "))
-    }
-
-    #[test]
-    fn the_first_electors_are_the_peers_at_the_seeds() {
-        let seeds: &[&[u8]] = &[&[1], &[2], &[3]];
-        let find_electors = |other_peers: &[(&str, u8)]| electors(&Founders::Seeds, seeds, other_peers);
-        assert_eq!(find_electors(&[("waw", 3)]), Err(FoundersError::Unmet(at(2))));
-        assert_eq!(find_electors(&[("waw", 3), ("fra", 2)]).unwrap(), "ams fra waw");
-        assert_eq!(
-            find_electors(&[("waw", 3), ("fra", 2), ("late", 9)]).unwrap(),
-            "ams fra waw",
-            "a peer that is no seed must not be an elector"
-        );
-    }
-
-    #[test]
-    fn a_peer_that_is_no_seed_finds_the_same_electors() {
-        let found = electors(
-            &Founders::Seeds,
-            &[&[2], &[3], &[4]],
-            &[("waw", 3), ("fra", 2), ("mad", 4)],
-        );
-        assert_eq!(found.unwrap(), "fra mad waw");
-    }
-
-    #[test]
-    fn duplicate_seeds_are_one_elector_and_a_peer_without_seeds_is_alone() {
-        assert_eq!(
-            electors(&Founders::Seeds, &[&[1], &[1], &[2]], &[("fra", 2)]).unwrap(),
-            "ams fra"
-        );
-        assert_eq!(electors(&Founders::Seeds, &[], &[("fra", 2)]).unwrap(), "ams");
-    }
-
-    #[test]
-    fn a_machine_may_know_its_own_name_by_a_loopback_address() {
-        let (ams, fra) = (id("ams"), id("fra"));
-        let find_electors = |own: &str, first_seed: &[&str]| {
-            let first_seed: Vec<SocketAddr> = first_seed.iter().map(|address| address.parse().unwrap()).collect();
-            let own: PeerAddress<'_> = (&ams, own.parse().unwrap());
-            Founders::Seeds.electors(own, &[first_seed, vec![at(2)]], &[(&fra, at(2))])
+    /// Returns one seed for each letter, which leads to the peer with that letter. `?` is silent, `~` is transient, and
+    /// `@` leads to the peer itself from outside.
+    fn seeds(letters: &str) -> Vec<SeedAnswers> {
+        let seed = |letter| {
+            let answer = match letter {
+                '?' => SeedAnswer::Silent,
+                '~' => SeedAnswer::Transient,
+                '@' => SeedAnswer::ItselfFromOutside,
+                letter => SeedAnswer::Peer(id(letter)),
+            };
+            SeedAnswers {
+                seed: address(letter).to_string(),
+                answers: vec![(address(letter), answer)],
+            }
         };
-        let both: Result<Electors, FoundersError> = Ok(Electors::new([ams.clone(), fra.clone()]).unwrap());
-        assert_eq!(find_electors("10.0.0.1:7940", &["127.0.1.1:7940"]), both);
-        assert_eq!(find_electors("10.0.0.1:7940", &["127.0.0.1:7940", "[::1]:7940"]), both);
-        assert_eq!(
-            find_electors("10.0.0.1:7940", &["127.0.1.1:7941"]),
-            Err(FoundersError::Unmet(at_port(1, 7941)))
-        );
-        let other: SocketAddr = "127.0.0.2:7940".parse().unwrap();
-        assert_eq!(
-            find_electors("127.0.0.1:7940", &["127.0.0.2:7940"]),
-            Err(FoundersError::Unmet(other))
-        );
+        letters.chars().map(seed).collect()
+    }
+
+    /// Returns the founders that peer `a` finds. `others` has the seeds of each other peer; `-`: it publishes none.
+    fn find(founders: &Founders, own: &[SeedAnswers], others: &[(char, &str)]) -> Result<String, FoundersError> {
+        let report = |peer, letters| (letters != "-").then(|| SeedReport::new(&id(peer), &seeds(letters)));
+        let reports: Vec<_> = others
+            .iter()
+            .map(|&(peer, letters)| (id(peer), report(peer, letters)))
+            .collect();
+        let others = reports.iter().map(|(peer, report)| (peer, report.as_ref())).collect();
+
+        let electors = founders.electors(&id('a'), own, &others)?;
+        find_waiting_founder(&electors, &others).map_or(Ok(electors.to_string()), Err)
+    }
+
+    fn at_seeds(own: &str, others: &[(char, &str)]) -> Result<String, FoundersError> {
+        find(&Founders::Seeds, &seeds(own), others)
     }
 
     #[test]
-    fn each_seed_must_lead_to_exactly_one_peer() {
-        let nowhere = electors(&Founders::Seeds, &[&[1], &[]], &[]).unwrap_err();
-        assert_eq!(nowhere, FoundersError::Unresolved(2));
-        let several = electors(&Founders::Seeds, &[&[1, 2, 3]], &[("fra", 2), ("waw", 3)]).unwrap_err();
-        assert!(several.to_string().contains("cluster.electors"), "{several}");
+    fn the_founders_are_the_peers_to_which_the_lists_lead() {
+        assert_eq!(
+            at_seeds("abc", &[('b', "abc"), ('c', "abc"), ('d', "abc")]).unwrap(),
+            "a,b,c"
+        );
+        assert_eq!(at_seeds("bc", &[('b', "ac"), ('c', "ab")]).unwrap(), "a,b,c");
+        assert_eq!(at_seeds("b", &[('b', "c"), ('c', "a")]).unwrap(), "a,b,c");
+        assert_eq!(at_seeds("b", &[('b', "bc"), ('c', "b")]).unwrap(), "b,c");
+        assert_eq!(at_seeds("aab~", &[('b', "ab")]).unwrap(), "a,b");
+        assert_eq!(at_seeds("abc", &[('b', "-"), ('c', "-")]).unwrap(), "a,b,c");
+    }
+
+    #[test]
+    fn each_founder_must_have_met_all_its_seeds() {
+        let silent = address('?').to_string();
+        assert_eq!(
+            at_seeds("ab?", &[('b', "ab")]),
+            Err(FoundersError::Unmet(silent.clone()))
+        );
+        let elsewhere = FoundersError::UnmetElsewhere {
+            peer: id('b'),
+            seed: silent,
+        };
+        assert_eq!(at_seeds("ab", &[('b', "ab?")]), Err(elsewhere));
+        assert_eq!(at_seeds("ab", &[('b', "ab"), ('c', "a?")]).unwrap(), "a,b");
+        assert_eq!(at_seeds("~", &[]), Err(FoundersError::Transient));
+    }
+
+    #[test]
+    fn a_name_needs_answers_at_all_its_addresses_of_one_family() {
+        let name = |letters: &str, has_ipv6: bool| {
+            let mut answers: Vec<_> = seeds(letters).into_iter().flat_map(|seed| seed.answers).collect();
+            if has_ipv6 {
+                answers.push(("[2001:db8::2]:7940".parse().unwrap(), SeedAnswer::Silent));
+            }
+            let seed = "peers:7940".to_owned();
+            find(
+                &Founders::Seeds,
+                &[SeedAnswers { seed, answers }],
+                &[('b', "-"), ('c', "-")],
+            )
+        };
+
+        assert_eq!(name("b", true).unwrap(), "b");
+        assert_eq!(name("abc", false).unwrap(), "a,b,c");
+        let unmet = FoundersError::Unmet("peers:7940 (10.0.0.99:7940)".to_owned());
+        assert_eq!(name("ab?", true), Err(unmet));
+        assert_eq!(name("", false), Err(FoundersError::Unresolved("peers:7940".to_owned())));
+    }
+
+    #[test]
+    fn lists_that_would_found_two_clusters_are_named_with_a_remedy() {
+        let error = at_seeds("b", &[('b', "a"), ('c', "d"), ('d', "c"), ('e', "ac")]).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "the seeds disagree: those of a lead only to a,b, and those of c only to c,d. Write the same \
+             `cluster.seeds` on all of these machines, such as [\"10.0.0.10:7940\", \"10.0.0.11:7940\", \
+             \"10.0.0.12:7940\", \"10.0.0.13:7940\"], and restart them"
+        );
+        assert_eq!(at_seeds("a", &[('b', "ab"), ('c', "bc")]).unwrap(), "a");
+    }
+
+    #[test]
+    fn a_peer_does_not_found_a_cluster_alone_behind_a_load_balancer() {
+        assert_eq!(at_seeds("@", &[]), Err(FoundersError::OnlyItself(address('@'))));
+        assert_eq!(at_seeds("@b", &[('b', "ab")]).unwrap(), "a,b");
+
+        let mut forwarded = seeds("@");
+        forwarded[0].answers[0].0 = address('a');
+        assert_eq!(find(&Founders::Seeds, &forwarded, &[('b', "a")]).unwrap(), "a");
+        assert_eq!(
+            at_seeds("@", &[('b', "a")]).unwrap(),
+            "a",
+            "b knows it by another address"
+        );
     }
 
     #[test]
     fn the_number_of_peers_must_match_the_expected_number() {
         let three = Founders::Expect(NonZeroU8::new(3).unwrap());
-        let find_electors = |other_peers: &[(&str, u8)]| electors(&three, &[&[1]], other_peers);
-        assert_eq!(
-            find_electors(&[("fra", 2)]),
-            Err(FoundersError::Fewer { known: 2, expected: 3 })
-        );
-        assert_eq!(find_electors(&[("fra", 2), ("waw", 3)]).unwrap(), "ams fra waw");
-        let more = find_electors(&[("fra", 2), ("waw", 3), ("mad", 4)]);
-        assert_eq!(more, Err(FoundersError::More { known: 4, expected: 3 }));
-        let too_many = Founders::Expect(NonZeroU8::MAX);
-        let names: Vec<String> = (1..255).map(|number| format!("p{number}")).collect();
-        let other_peers: Vec<(&str, u8)> = names.iter().map(|name| (name.as_str(), 2)).collect();
-        assert_eq!(
-            electors(&too_many, &[], &other_peers),
-            Err(FoundersError::Electors(ElectorsError::TooMany(255)))
-        );
+        let with = |letters: &str| {
+            find(
+                &three,
+                &[],
+                &letters.chars().map(|peer| (peer, "-")).collect::<Vec<_>>(),
+            )
+        };
+
+        assert_eq!(with("b"), Err(FoundersError::Fewer { known: 2, expected: 3 }));
+        assert_eq!(with("bc").unwrap(), "a,b,c");
+        assert_eq!(with("bcd"), Err(FoundersError::More { known: 4, expected: 3 }));
     }
 
     #[test]
     fn named_electors_are_used_even_before_they_are_known() {
-        let named = Founders::Named(Electors::new([id("ek-0"), id("ek-1"), id("ek-2")]).unwrap());
-        assert_eq!(electors(&named, &[&[1, 2, 3]], &[]).unwrap(), "ek-0 ek-1 ek-2");
+        let named = Founders::Named(Electors::new(['x', 'y', 'z'].map(id)).unwrap());
+        assert_eq!(find(&named, &[], &[]).unwrap(), "x,y,z");
     }
 }

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{Electors, PeerState};
+use evenkeel_core::model::{PeerId, PeerState};
+use evenkeel_core::sys::simulation::is_simulated;
 use evenkeel_core::sys::{self, NameResolver};
 use tokio::time::timeout;
 
-use super::founders::{Founders, FoundersError, PeerAddress};
+use super::founders::{Founders, FoundersError, OtherPeers, SeedAnswer, SeedAnswers, SeedReport, find_waiting_founder};
 use crate::context::PeerContext;
 use crate::gossip::{PeerRow, Seed};
 use crate::supervise::ChildSpec;
@@ -24,79 +25,142 @@ const ADDRESS_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the child that determines the first electors. Other peers reach this one at `advertise`.
 pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed], advertise: SocketAddr) -> ChildSpec {
-    let seeds: Arc<[Seed]> = if *founders == Founders::Seeds {
-        seeds.into()
-    } else {
-        Arc::default()
+    let seeds: Arc<[Seed]> = match founders {
+        Founders::Seeds if seeds.is_empty() => Arc::new([Seed::Address(advertise)]),
+        Founders::Seeds => seeds.into(),
+        Founders::Named(_) | Founders::Expect(_) | Founders::Nobody => Arc::default(),
+    };
+    let search = FounderSearch {
+        context: context.clone(),
+        founders: founders.clone(),
+        seeds,
+        advertise,
     };
 
-    let args = (context.clone(), founders.clone(), seeds, advertise);
-    ChildSpec::task("founding", args, |(context, founders, seeds, advertise)| async move {
-        let mut resolver = SeedResolver::new();
-        track_first_electors(&mut resolver, &context, &founders, &seeds, advertise).await;
+    ChildSpec::task("founding", search, |search| async move {
+        search.run().await;
         // There is nothing left to do, but a child that ends would be restarted.
         std::future::pending::<()>().await;
     })
 }
 
-/// Keeps the first electors in the state up to date, until the cluster has committed a value. While they cannot be
-/// determined, `state.founding` has the reason.
-async fn track_first_electors(
-    resolver: &mut SeedResolver,
-    context: &PeerContext,
-    founders: &Founders,
-    seeds: &[Seed],
+#[derive(Clone)]
+struct FounderSearch {
+    context: PeerContext,
+    founders: Founders,
+    /// The seeds that decide about the founders.
+    seeds: Arc<[Seed]>,
     advertise: SocketAddr,
-) {
-    while context.state.load().election.committed.is_none() {
-        let seed_addresses = resolver.resolve(seeds, sys::now()).await;
-        let peers = Arc::clone(&context.state.load().peers);
-        let first_electors = find_first_electors(founders, (&context.own.id, advertise), seed_addresses, &peers);
-
-        context.state.update_and_wake_if(|state| {
-            state.founding = first_electors.as_ref().err().map(ToString::to_string);
-            // After an error, the previous electors stay. Only a new list wakes the readers of the state.
-            let Ok(electors) = first_electors else { return false };
-            let previous = state.founders.replace(electors.clone());
-            previous != Some(electors)
-        });
-
-        let peers_changed = context.state.wait_for(|state| !Arc::ptr_eq(&state.peers, &peers));
-        let _ = timeout(CHECK_INTERVAL, peers_changed).await;
-    }
-
-    context.state.update(|state| state.founding = None);
 }
 
-/// Determines the first electors among the living peers that are not transient. `seeds` has the addresses of each seed.
-fn find_first_electors(
-    founders: &Founders,
-    own: PeerAddress<'_>,
-    mut seeds: Vec<Vec<SocketAddr>>,
-    peers: &[PeerRow],
-) -> Result<Electors, FoundersError> {
-    // `is_transient` is only reliable once `software` is set, because a peer publishes them in this order.
-    let living_peers = peers
-        .iter()
-        .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
-    let (transient, permanent): (Vec<_>, Vec<_>) = living_peers.partition(|peer| peer.is_transient);
+impl FounderSearch {
+    /// Keeps the first electors in the state up to date, until the cluster has committed a value. While they cannot be
+    /// determined, `state.founding` has the reason.
+    async fn run(&self) {
+        let state = &self.context.state;
+        let mut resolver = SeedResolver::new();
+        // Until the elector has read its ballot, every peer looks like a new one.
+        state.wait_for(|state| state.report.election.is_some()).await;
 
-    // Seeds that lead only to transient peers do not count. A seed without addresses may still be resolved.
-    let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
-    let is_transient_seed = |addresses: &[SocketAddr]| !addresses.is_empty() && addresses.iter().all(is_transient);
-    let had_seeds = !seeds.is_empty();
-    seeds.retain(|addresses| !is_transient_seed(addresses));
-    if had_seeds && seeds.is_empty() {
-        return Err(FoundersError::Transient);
+        while state.load().election.committed.is_none() {
+            let addresses = resolver.resolve(&self.seeds, sys::now()).await;
+            let peers = Arc::clone(&state.load().peers);
+            self.publish_founders(&addresses, &peers);
+
+            let peers_changed = state.wait_for(|state| !Arc::ptr_eq(&state.peers, &peers));
+            let _ = timeout(CHECK_INTERVAL, peers_changed).await;
+        }
+
+        state.update(|state| {
+            state.founding = None;
+            state.report.seeds = None;
+        });
     }
 
-    let (own_id, _) = own;
-    let others: Vec<_> = permanent
-        .into_iter()
-        .filter(|peer| peer.id != *own_id)
-        .map(|peer| (&peer.id, peer.address))
-        .collect();
-    founders.electors(own, &seeds, &others)
+    /// Writes the founders and the report about the seeds to the state. `addresses` has those of each seed.
+    fn publish_founders(&self, addresses: &[Vec<SocketAddr>], peers: &[PeerRow]) {
+        let own = &self.context.own.id;
+        // `is_transient` is only reliable once `software` is set, because a peer publishes them in this order.
+        let living: Vec<&PeerRow> = peers
+            .iter()
+            .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some() && peer.id != *own)
+            .collect();
+        let permanent = living.iter().filter(|peer| !peer.is_transient);
+        let others: OtherPeers<'_> = permanent.map(|peer| (&peer.id, peer.seeds.as_deref())).collect();
+
+        let ask_seed = |(seed, addresses): (&Seed, &Vec<SocketAddr>)| SeedAnswers {
+            seed: seed.to_string(),
+            answers: addresses.iter().map(|address| self.ask(*address, &living)).collect(),
+        };
+        let seeds: Vec<SeedAnswers> = self.seeds.iter().zip(addresses).map(ask_seed).collect();
+        let report = (!seeds.is_empty()).then(|| Arc::new(SeedReport::new(own, &seeds)));
+
+        let founders = self.founders.electors(own, &seeds, &others);
+        let obstacle = match &founders {
+            Ok(founders) => find_waiting_founder(founders, &others),
+            Err(error) => Some(error.clone()),
+        };
+
+        self.context.state.update_and_wake_if(|state| {
+            state.founding = obstacle.as_ref().map(ToString::to_string);
+            let founders = match founders {
+                Ok(founders) => Some(founders),
+                Err(FoundersError::Disagreement { .. }) => None,
+                // A founder that restarts must not make the others begin again.
+                Err(_) => state.founders.clone(),
+            };
+
+            let has_changed = founders != state.founders || report != state.report.seeds;
+            state.founders = founders;
+            state.report.seeds = report;
+            has_changed
+        });
+    }
+
+    /// Returns the address at which other peers know a seed, and what answers there.
+    fn ask(&self, seed: SocketAddr, living: &[&PeerRow]) -> (SocketAddr, SeedAnswer) {
+        let own = &self.context.own.id;
+        let address = address_for_others(seed, self.advertise);
+        let linked = self.context.link.as_ref().and_then(|link| link.identify(address));
+
+        // Some routers do not forward a packet back to its sender, so only others can find this peer there.
+        let is_found_by_others = || {
+            let mut reports = living.iter().filter_map(|peer| peer.seeds.as_ref());
+            reports.any(|report| report.has_found(own, address))
+        };
+        if linked.as_ref() == Some(own) || (linked.is_none() && is_found_by_others()) {
+            let is_own_address = address == self.advertise || is_of_this_machine(address);
+            let answer = if is_own_address {
+                SeedAnswer::Peer(own.clone())
+            } else {
+                SeedAnswer::ItselfFromOutside
+            };
+            return (address, answer);
+        }
+
+        let is_there = |id: &PeerId, advertised| linked.as_ref().map_or(advertised == address, |linked| linked == id);
+        let answer = match living.iter().find(|peer| is_there(&peer.id, peer.address)) {
+            None => SeedAnswer::Silent,
+            Some(peer) if peer.is_transient => SeedAnswer::Transient,
+            Some(peer) => SeedAnswer::Peer(peer.id.clone()),
+        };
+        (address, answer)
+    }
+}
+
+/// Returns the address on which other peers connect to this seed. On Debian, the name of a machine has a loopback
+/// address in its own hosts file, which only this machine can use. `own`: the address of this peer for the others.
+fn address_for_others(seed: SocketAddr, own: SocketAddr) -> SocketAddr {
+    let is_only_local = seed.ip().is_loopback() && !own.ip().is_loopback();
+    if is_only_local {
+        SocketAddr::new(own.ip(), seed.port())
+    } else {
+        seed
+    }
+}
+
+fn is_of_this_machine(address: SocketAddr) -> bool {
+    !is_simulated() && !sys::is_missing_address(address.ip())
 }
 
 /// Resolves the names of seeds.
@@ -160,5 +224,20 @@ mod tests {
         *ips.lock().unwrap() = vec![new.ip()];
         assert_eq!(resolver.resolve(&seeds, now + CHECK_INTERVAL).await, [[old]]);
         assert_eq!(resolver.resolve(&seeds, now + ADDRESS_AGE_MAX).await, [[new]]);
+    }
+
+    #[test]
+    fn a_machine_may_know_its_own_name_by_a_loopback_address() {
+        let for_others = |seed: &str, own: &str| address_for_others(seed.parse().unwrap(), own.parse().unwrap());
+
+        assert_eq!(
+            for_others("127.0.1.1:7940", "10.0.0.1:7940").to_string(),
+            "10.0.0.1:7940"
+        );
+        assert_eq!(for_others("[::1]:7941", "10.0.0.1:7940").to_string(), "10.0.0.1:7941");
+        assert_eq!(
+            for_others("127.0.0.2:7940", "127.0.0.1:7940").to_string(),
+            "127.0.0.2:7940"
+        );
     }
 }

@@ -258,15 +258,12 @@ impl Election {
         };
         let Some(revision) = Revision::ZERO.next() else { return };
 
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&rng.bits().to_be_bytes());
-        id[8..].copy_from_slice(&rng.bits().to_be_bytes());
         self.start_proposal(EntryHeader {
             stamp: self.term(),
             revision,
             hash: value,
             electors,
-            cluster: ClusterId(id),
+            cluster: new_cluster_id(rng),
         });
     }
 
@@ -348,4 +345,11 @@ impl Election {
             (progress.memory == BallotMemory::Whole).then_some(progress.answered)
         })
     }
+}
+
+pub(super) fn new_cluster_id(rng: &mut Rng) -> ClusterId {
+    let mut id = [0; 16];
+    id[..8].copy_from_slice(&rng.bits().to_be_bytes());
+    id[8..].copy_from_slice(&rng.bits().to_be_bytes());
+    ClusterId(id)
 }

@@ -514,6 +514,15 @@ impl Election {
         self.ballots.durable().committed.as_ref()
     }
 
+    /// Returns true if the committed value contradicts the one that this peer has applied. Only a leader with an old
+    /// copy of its data folder causes that, if no peer has noticed the copy.
+    pub fn contradicts_applied_value(&self) -> bool {
+        let (Some(applied), Some(committed)) = (&self.reported_committed, self.committed()) else {
+            return false;
+        };
+        committed.revision <= applied.revision && committed.hash != applied.hash
+    }
+
     /// Returns the values that must stay on disk: those named by the ballot on disk or its successors, the last one
     /// that was fetched or proposed, and the one that is being fetched.
     pub fn values_to_keep(&self) -> BTreeSet<ValueHash> {
@@ -541,12 +550,7 @@ impl Election {
 
     /// Returns the id of the cluster, once a first value was accepted.
     pub fn cluster(&self) -> Option<ClusterId> {
-        let ballot = &self.ballots.latest;
-        ballot
-            .accepted
-            .as_ref()
-            .or(ballot.committed.as_ref())
-            .map(|entry| entry.cluster)
+        self.ballots.latest.cluster()
     }
 
     pub(super) fn push_output(&mut self, output: Output) {

@@ -29,7 +29,7 @@
 //! `ballot_versions.rs` has the ballots on their way there and the messages that wait for them. Beside the machine are
 //! `write_queue.rs` with the writes that wait, `completed_writes.rs` with the results of earlier ones, `store.rs` with
 //! the files, and `status.rs` with the status for the rest of the peer. `heartbeat_schedule.rs` has the timers of the
-//! leader.
+//! leader, and `folder_origin.rs` decides whether the files are this peer's own or a copy.
 //!
 //! The machine is tested in three ways:
 //!
@@ -44,6 +44,7 @@ mod candidate;
 mod clock;
 mod completed_writes;
 mod event;
+mod folder_origin;
 mod follower;
 mod founders;
 mod founding;
@@ -85,7 +86,8 @@ pub use completed_writes::{
     WriteOutcomes,
 };
 pub use event::{ElectorsChange, Event, Leadership, Output, ProposalError};
-pub use founders::{Founders, FoundersError, PeerAddress};
+pub use folder_origin::{DisownReason, FolderOrigin};
+pub use founders::{Founders, FoundersError, SeedReport};
 pub(crate) use founding::SeedResolver;
 pub use founding::founding_child;
 pub use lease::LeaderLease;

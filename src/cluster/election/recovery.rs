@@ -118,8 +118,9 @@ impl Election {
         self.recovery.status_request_at = now.at + interval.get();
 
         // Repeat the request to peers that have responded, because an operator may have removed a lost elector there.
-        // If no elector is known yet, send it to all peers.
-        let receivers = self.known_other_electors().unwrap_or_else(|| self.linked.clone());
+        // If no other elector is known, send it to all peers.
+        let other_electors = self.known_other_electors().filter(|electors| !electors.is_empty());
+        let receivers = other_electors.unwrap_or_else(|| self.linked.clone());
         for to in receivers {
             self.send(to, Message::StatusRequest { run_id: self.run_id });
         }
@@ -275,6 +276,18 @@ impl Election {
         let Some(other_electors) = self.known_other_electors() else {
             return self.founding_step();
         };
+
+        if other_electors.is_empty() {
+            // The only elector gets its value from peers without a vote, and any of them may have the newest one.
+            let silent = self
+                .linked
+                .iter()
+                .filter(|id| !self.recovery.statuses.contains_key(*id));
+            let silent: BTreeSet<PeerId> = silent.cloned().collect();
+            if !silent.is_empty() {
+                return Some(RecoveryStep::Wait(silent));
+            }
+        }
 
         let missing: BTreeSet<PeerId> = other_electors
             .iter()

@@ -7,6 +7,7 @@ use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, T
 
 use crate::election::completed_writes::ClusterValue;
 use crate::election::event::Leadership;
+use crate::election::folder_origin::{DisownReason, FolderOrigin};
 use crate::wire::BallotMemory;
 
 /// The time without a known leader that a single election rarely exceeds.
@@ -42,6 +43,10 @@ pub struct ElectionStatus {
     pub damage: Arc<[String]>,
     /// Peers of other clusters with the same name, with the ids of their clusters.
     pub strangers: Arc<[(PeerId, ClusterId)]>,
+    /// The origin of the data folder, as it was at the start of the elector.
+    pub origin: Arc<FolderOrigin>,
+    /// True if the leader has committed another catalog than this peer, under the same revision or an earlier one.
+    pub has_other_catalog: bool,
 }
 
 impl ElectionStatus {
@@ -61,6 +66,8 @@ impl ElectionStatus {
             disk_failing: None,
             damage: Arc::default(),
             strangers: Arc::default(),
+            origin: Arc::default(),
+            has_other_catalog: false,
         }
     }
 
@@ -70,6 +77,11 @@ impl ElectionStatus {
             Leadership::Own { term, .. } if self.takes_changes => Some(term),
             _ => None,
         }
+    }
+
+    /// Returns the reason why this peer waits for the catalog of its cluster, although its data folder has one.
+    pub fn disowned(&self) -> Option<&DisownReason> {
+        self.origin.disowned.as_ref().filter(|_| self.committed.is_none())
     }
 
     /// Returns the leader, if one is known.

@@ -1,8 +1,12 @@
 //! The description of a peer: one JSON object with named fields, and its unchanging part as words.
 
+use std::sync::Arc;
+
 use evenkeel_core::model::Preset;
 use evenkeel_core::settings::CatalogLevel;
 use serde::{Deserialize, Serialize};
+
+use crate::election::SeedReport;
 
 /// The settings of a peer that matter to the others.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -21,6 +25,18 @@ pub struct PeerSetup {
     pub follows_file: bool,
 }
 
+/// The state of the history of a peer, from which the others see what there is to copy or to ask for.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct HistoryMark {
+    /// The time at which its history began, in milliseconds since 1970. A new disk has another one.
+    pub since_ms: u64,
+    /// A number that grows whenever it gets events. It is never behind the clock, in milliseconds since 1970.
+    pub changed: u64,
+    /// Number of other peers whose samples it has inherited.
+    pub inherited: usize,
+}
+
 /// The value of the key `about`. Readers ignore fields that they do not know, so a new field only needs a default.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) struct PeerDescription {
@@ -33,6 +49,12 @@ pub(super) struct PeerDescription {
     /// True if peers of other regions use the timers of `wan` toward the peer.
     #[serde(default)]
     pub(super) is_quiet: bool,
+    /// The peers at its seeds, until its cluster has a catalog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) seeds: Option<Arc<SeedReport>>,
+    /// The state of its history; `None`: it has none on its disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) history: Option<HistoryMark>,
 }
 
 impl PeerDescription {
@@ -44,6 +66,8 @@ impl PeerDescription {
             setup,
             guards_checks: false,
             is_quiet: false,
+            seeds: None,
+            history: None,
         }
     }
 
@@ -76,6 +100,8 @@ impl PeerDescription {
             setup: setup_from_words(setup)?,
             guards_checks: false,
             is_quiet: false,
+            seeds: None,
+            history: None,
         })
     }
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use evenkeel_core::model::{Electors, PeerId, PeerState, PeerSummary, RegionName, Revision};
 use evenkeel_core::settings::CatalogLevel;
 
-use super::description::PeerSetup;
+use super::description::{HistoryMark, PeerSetup};
+use crate::election::SeedReport;
 use crate::wire::BallotMemory;
 
 /// Time for which a peer that shut down or restarted is expected back.
@@ -54,6 +55,10 @@ pub struct PeerRow {
     pub restarting: bool,
     /// Its part in elections, once published.
     pub election: Option<ElectionReport>,
+    /// The peers at its seeds, while it has no cluster. Version 0.3 does not publish them.
+    pub seeds: Option<Arc<SeedReport>>,
+    /// The state of the history on its disk. Version 0.3 does not publish it.
+    pub history: Option<HistoryMark>,
 }
 
 /// The part of a peer in elections, as it publishes it: `complete ams-1`, or `lost` without a known leader.
@@ -115,6 +120,8 @@ impl PeerRow {
             leaving: false,
             restarting: false,
             election: None,
+            seeds: None,
+            history: None,
         }
     }
 }

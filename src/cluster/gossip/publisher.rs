@@ -101,6 +101,8 @@ impl Publisher {
         let mut description = PeerDescription::new(self.setup);
         description.guards_checks = report.carry_policy.guards_checks;
         description.is_quiet = self.is_quiet;
+        description.seeds.clone_from(&report.seeds);
+        description.history = report.history;
 
         let mut has_changed = false;
         if self.description.as_ref() != Some(&description) {

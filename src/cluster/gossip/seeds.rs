@@ -1,4 +1,5 @@
-//! Seeds with a host name. A name is looked up every second until it resolves, and then when its TTL ends.
+//! Seeds with a host name. A name is looked up every second until it resolves, and then when its TTL ends. A peer
+//! that reaches no other one does not wait for that, because its cluster may have new addresses.
 //!
 //! chitchat itself resolves names once a minute, which is too slow if a cluster starts before its DNS. So chitchat gets
 //! only the IP addresses of seeds, and the addresses behind names are contacted from here.
@@ -13,6 +14,8 @@ use super::settings::Seed;
 
 /// Time until a failed lookup is repeated, and the minimum time between two lookups of a name.
 const RESOLVE_AGAIN: Duration = Duration::from_secs(1);
+/// Maximum time between two lookups of a name while this peer reaches no other one.
+const RESOLVE_ALONE: Duration = Duration::from_secs(5);
 /// Interval at which an address is contacted while no peer is known there.
 const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,6 +29,7 @@ pub(super) struct HostNameSeeds {
 struct SeedRecord {
     addresses: Vec<SocketAddr>,
     resolve_at: Option<Instant>,
+    resolved_at: Instant,
     contact_at: Instant,
 }
 
@@ -39,6 +43,7 @@ impl HostNameSeeds {
         let new_record = || SeedRecord {
             addresses: Vec::new(),
             resolve_at: Some(now),
+            resolved_at: now,
             contact_at: now,
         };
         Self {
@@ -47,11 +52,12 @@ impl HostNameSeeds {
     }
 
     /// Returns a name that is due for a lookup. It is not returned again before [`HostNameSeeds::record_lookup`].
-    pub(super) fn take_due_name(&mut self, now: Instant) -> Option<(String, u16)> {
-        let (name, record) = self
-            .names
-            .iter_mut()
-            .find(|(_, record)| record.resolve_at.is_some_and(|at| at <= now))?;
+    pub(super) fn take_due_name(&mut self, is_alone: bool, now: Instant) -> Option<(String, u16)> {
+        let is_due = |record: &SeedRecord| {
+            let may_be_outdated = is_alone && record.resolved_at + RESOLVE_ALONE <= now;
+            record.resolve_at.is_some_and(|at| at <= now || may_be_outdated)
+        };
+        let (name, record) = self.names.iter_mut().find(|(_, record)| is_due(record))?;
         record.resolve_at = None;
         Some(name.clone())
     }
@@ -64,6 +70,7 @@ impl HostNameSeeds {
         now: Instant,
     ) {
         let Some(record) = self.names.get_mut(name) else { return };
+        record.resolved_at = now;
 
         match answer {
             Ok(resolved) => {
@@ -110,17 +117,17 @@ mod tests {
         let at = |ms: u64| start + Duration::from_millis(ms);
         let literal = Seed::Address("192.0.2.9:7940".parse().unwrap());
         let mut seeds = HostNameSeeds::new(&[literal, Seed::Name("peers.test".to_owned(), 7940)], start);
-        let name = seeds.take_due_name(start).unwrap();
+        let name = seeds.take_due_name(false, start).unwrap();
         assert_eq!(
-            seeds.take_due_name(start),
+            seeds.take_due_name(false, start),
             None,
             "there must be only one lookup at a time"
         );
 
         let missing = NameError::TimedOut { name: name.0.clone() };
         seeds.record_lookup(&name, &Err(missing), at(10));
-        assert_eq!(seeds.take_due_name(at(500)), None);
-        assert_eq!(seeds.take_due_name(at(1_010)), Some(name.clone()));
+        assert_eq!(seeds.take_due_name(false, at(500)), None);
+        assert_eq!(seeds.take_due_name(false, at(1_010)), Some(name.clone()));
 
         let addresses = vec!["192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap()];
         let resolved = ResolvedName {
@@ -136,7 +143,7 @@ mod tests {
             seeds.take_due_addresses(at(2_020), is_known),
             ["192.0.2.2:7940".parse().unwrap()]
         );
-        assert_eq!(seeds.take_due_name(at(30_000)), None);
-        assert_eq!(seeds.take_due_name(at(31_020)), Some(name));
+        assert_eq!(seeds.take_due_name(false, at(30_000)), None);
+        assert_eq!(seeds.take_due_name(false, at(31_020)), Some(name));
     }
 }

@@ -1,5 +1,6 @@
 //! Gossip settings.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -41,8 +42,17 @@ pub struct GossipSettings {
 pub enum Seed {
     /// An IP address and a port.
     Address(SocketAddr),
-    /// A host name and a port. The name is looked up again until it resolves, and when its TTL ends.
+    /// A host name and a port. The name is looked up again until it resolves, and when its addresses may have changed.
     Name(String, u16),
+}
+
+impl fmt::Display for Seed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::Name(name, port) => write!(f, "{name}:{port}"),
+        }
+    }
 }
 
 /// Interval, failure detection and traffic limit of gossip.

@@ -16,6 +16,7 @@ mod gate;
 mod invitation;
 mod machine;
 pub mod memory;
+mod obstacles;
 mod outbox;
 mod protocols;
 mod quic;
@@ -28,7 +29,7 @@ mod tie_break;
 mod timing;
 mod trust;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -48,10 +49,11 @@ pub use call::{CallError, Forwarded, PeerCall, Relayed};
 pub use events::{LinkEvent, LinkEvents};
 pub use gate::LinkGate;
 pub use invitation::{Admission, Invitation, InvitationError};
+pub use obstacles::{LinkObstacle, find_obstacles};
 pub use protocols::Protocols;
 pub use quic::{InviteError, LinkStartError, OnAdmission, QuicLink};
 pub use rejections::SeenRefusal;
-pub use table::{ChannelCounts, LinkCounts, LinkState, LinksSnapshot, PeerLink};
+pub use table::{ChannelCounts, LinkCounts, LinkState, LinksSnapshot, PeerLink, TakenId};
 pub use timing::LinkTiming;
 pub(crate) use timing::slow_line_allowance;
 pub(crate) use trust::PeerTlsConfig;
@@ -95,8 +97,11 @@ pub trait Link: Send + Sync + Debug {
     fn events(&self) -> LinkEvents;
 
     /// Sets the id of this cluster. Links to peers of a cluster with another id are closed, and such peers are rejected
-    /// from now on.
-    fn set_cluster_id(&self, cluster_id: ClusterId);
+    /// from now on. With `None`, peers of any cluster are accepted again.
+    fn set_cluster_id(&self, cluster_id: Option<ClusterId>);
+
+    /// Returns the peer that answers at an address, which may be this one. While that is unknown, the address is dialed.
+    fn identify(&self, address: SocketAddr) -> Option<PeerId>;
 
     /// Sets which peers have to wait for a link.
     fn set_gate(&self, gate: LinkGate);
@@ -105,8 +110,8 @@ pub trait Link: Send + Sync + Debug {
     /// messages are exchanged with it, and the attempt has a timeout.
     fn other_cluster_at(&self, address: SocketAddr) -> LinkFuture<'_, Option<ClusterId>>;
 
-    /// Sets the peers whose links have `timing` instead of the timeouts of the preset.
-    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming);
+    /// Sets the peers whose links have other timeouts than those of the preset.
+    fn set_timings(&self, timings: BTreeMap<PeerId, LinkTiming>);
 
     /// Closes the link to a peer that is permanently gone, and forgets the peer until it dials.
     fn forget(&self, peer: &PeerId);

@@ -10,6 +10,8 @@ use super::LinkTiming;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SilenceTimer {
     timing: LinkTiming,
+    /// The current pause between keep-alives. That of `timing` stays the one of the preset, and paces the looks.
+    keep_alive: Duration,
     packets: u64,
     /// Number of pauses of this peer since the last packet.
     pauses: u8,
@@ -22,6 +24,7 @@ impl SilenceTimer {
     pub(super) fn new(timing: LinkTiming, now: Instant) -> Self {
         Self {
             timing,
+            keep_alive: timing.keep_alive,
             packets: 0,
             pauses: 0,
             silent_since: now,
@@ -30,8 +33,15 @@ impl SilenceTimer {
         }
     }
 
-    /// Changes the time for which the link may be silent.
-    pub(super) fn set_idle_timeout(&mut self, idle: Duration) {
+    /// Changes the time for which the link may be silent. `keep_alive` is the pause between keep-alives from now on.
+    pub(super) fn set_timeouts(&mut self, idle: Duration, keep_alive: Duration, now: Instant) {
+        // The silence so far was permitted, so the other side gets the usual time to respond to a keep-alive.
+        if keep_alive < self.keep_alive
+            && let Some(due_since) = now.checked_sub(keep_alive)
+        {
+            self.silent_since = self.silent_since.max(due_since);
+        }
+        self.keep_alive = keep_alive;
         self.timing.idle = idle;
     }
 

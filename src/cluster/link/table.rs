@@ -1,6 +1,6 @@
 //! The state of all links, for the API and for metrics.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{ClusterId, PeerId, RegionName};
@@ -15,12 +15,25 @@ pub struct LinksSnapshot {
     pub peers: Vec<PeerLink>,
     /// Addresses that lead to a linked peer which advertises another one, such as those of seeds behind NAT.
     pub aliases: Vec<(SocketAddr, PeerId)>,
+    /// Addresses that are being dialed, and at which nothing has answered the last dial.
+    pub silent_addresses: Vec<SocketAddr>,
+    /// The ids that two running processes claim.
+    pub taken_ids: Vec<TakenId>,
     /// Recent rejections, by reason and address.
     pub refusals: Vec<SeenRefusal>,
     /// Counters of all links since this peer started.
     pub counts: LinkCounts,
     /// Id of this cluster; `None` until this peer knows it.
     pub cluster_id: Option<ClusterId>,
+}
+
+/// An id that two running processes claim.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct TakenId {
+    /// The id that both have.
+    pub id: PeerId,
+    /// The address of the process that this peer refuses; `None`: the others refuse this peer.
+    pub rival: Option<IpAddr>,
 }
 
 /// The link to one peer.

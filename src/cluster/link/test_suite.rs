@@ -493,8 +493,8 @@ pub(super) async fn a_forgotten_peer_is_unknown_until_it_reconnects(network: &im
 
 pub(super) async fn a_peer_with_another_cluster_id_is_rejected(network: &impl TestNetwork) {
     let (mut ams, mut waw) = (network.start("ams", 1, None), network.start("waw", 1, None));
-    ams.link.set_cluster_id(ClusterId([1; 16]));
-    waw.link.set_cluster_id(ClusterId([2; 16]));
+    ams.link.set_cluster_id(Some(ClusterId([1; 16])));
+    waw.link.set_cluster_id(Some(ClusterId([2; 16])));
     ams.send_greeting(&waw);
     for peer in [&mut ams, &mut waw] {
         assert!(matches!(
@@ -519,11 +519,11 @@ pub(super) async fn a_peer_that_learns_its_cluster_id_leaves_other_clusters(netw
         network.start("waw", 1, None),
         network.start("new", 1, None),
     );
-    ams.link.set_cluster_id(ClusterId([1; 16]));
-    waw.link.set_cluster_id(ClusterId([2; 16]));
+    ams.link.set_cluster_id(Some(ClusterId([1; 16])));
+    waw.link.set_cluster_id(Some(ClusterId([2; 16])));
     link(&mut new, &mut ams).await;
     link(&mut new, &mut waw).await;
-    new.link.set_cluster_id(ClusterId([1; 16]));
+    new.link.set_cluster_id(Some(ClusterId([1; 16])));
     assert_eq!(
         new.next().await,
         LinkEvent::Closed {

@@ -8,8 +8,8 @@ const USUAL_ROUND_TRIP: Duration = Duration::from_millis(250);
 pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
 
 /// The timeouts after which a silent link is lost: after `idle` and up to one `keep_alive`. Lower values detect dead
-/// peers sooner, but may mistake a long pause for a failure. `idle` is at least three keep-alives, so that two may be
-/// lost.
+/// peers sooner, but may mistake a long pause for a failure. `idle` leaves time to send a lost keep-alive again,
+/// which QUIC does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct LinkTiming {
     pub(super) idle: Duration,
@@ -37,6 +37,13 @@ impl LinkTiming {
     pub(crate) const QUIET: Self = Self {
         idle: Self::WAN.idle,
         keep_alive: Duration::from_millis(1_500),
+    };
+
+    /// Timeouts of a link on whose loss nothing depends at once. Its keep-alives only hold it open through NAT, which
+    /// forgets a flow after 30 s at the earliest.
+    pub(crate) const SPARSE: Self = Self {
+        idle: Duration::from_secs(25),
+        keep_alive: Duration::from_secs(20),
     };
 
     /// Returns the time without received packets after which a link is lost.

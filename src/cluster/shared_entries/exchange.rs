@@ -24,6 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which comparisons are repeated although nothing has changed.
 const UNCHANGED_INTERVAL: Duration = Duration::from_secs(30);
+/// Number of peers for each of which that interval passes once, so that the traffic of a peer does not grow with them.
+const PEERS_PER_INTERVAL: usize = 8;
 /// Maximum number of entries in one message, which stays below the limit of the link even if all have the largest size.
 const ENTRIES_PER_MESSAGE: usize = 24;
 
@@ -243,11 +245,12 @@ impl SharedEntries {
     fn comparison_basis(&self) -> ComparisonBasis {
         let state = self.context.state.load();
         let own_kind = self.own_kind();
+        let intervals = u32::try_from(state.peers.len().div_ceil(PEERS_PER_INTERVAL)).unwrap_or(1);
         ComparisonBasis {
             summary: self.table().summary(own_kind),
             keeps_secrets: own_kind.keeps_secrets,
             peers: state.peers.iter().map(|row| (row.incarnation, row.state)).collect(),
-            expires_at: sys::next_tick(sys::now(), UNCHANGED_INTERVAL),
+            expires_at: sys::next_tick(sys::now(), UNCHANGED_INTERVAL * intervals.max(1)),
         }
     }
 

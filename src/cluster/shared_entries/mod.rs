@@ -1,5 +1,5 @@
-//! The table for what must change without a leader: users, tokens, certificates, keys, maintenance, purges, and the
-//! ends of registrations.
+//! The table for what must change without a leader: users, tokens, certificates, keys, maintenance, purges,
+//! retirements, and the ends of registrations.
 //!
 //! Its secrets travel only over the encrypted link, and are never in the catalog or in gossip. The API
 //! has them only for a backup, at the command socket. The data folder and the protocol call all entries "secrets".
@@ -29,8 +29,8 @@ pub use entry::{EntryChange, EntryOrigin, EntryScope, SharedEntry};
 pub use exchange::{Delivery, EntriesRequest};
 pub use files::{SavedEntries, load_entries};
 pub use table::{
-    BOUND_NAME_PREFIX, BOUND_NAMES_MAX, DEREGISTERED_PREFIX, EntryTable, PURGE_LOGS_MAX, PURGE_PREFIX, REVOKED_MAX,
-    REVOKED_PREFIX, USER_PREFIX,
+    BOUND_NAME_PREFIX, BOUND_NAMES_MAX, DEREGISTERED_PREFIX, EntryTable, PURGE_LOGS_MAX, PURGE_PREFIX, RETIRED_PREFIX,
+    REVOKED_MAX, REVOKED_PREFIX, USER_PREFIX,
 };
 
 use evenkeel_core::model::PeerId;

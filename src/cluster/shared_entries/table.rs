@@ -27,8 +27,13 @@ pub const PURGE_LOGS_MAX: usize = 256;
 pub const BOUND_NAME_PREFIX: &str = "name.";
 /// Maximum number of bound names.
 pub const BOUND_NAMES_MAX: usize = 4_096;
+/// The beginning of the names of the retirements of peers.
+pub const RETIRED_PREFIX: &str = "retired.";
+/// Maximum number of retirements.
+const RETIRED_MAX: usize = 256;
 /// The prefixes of the entries that displace only each other, each with their maximum number.
-const OWN_LIMITS: [(&str, usize); 4] = [
+const OWN_LIMITS: [(&str, usize); 5] = [
+    (RETIRED_PREFIX, RETIRED_MAX),
     (BOUND_NAME_PREFIX, BOUND_NAMES_MAX),
     (DEREGISTERED_PREFIX, DISCOVERED_MAX),
     (REVOKED_PREFIX, REVOKED_MAX),
@@ -257,8 +262,9 @@ fn is_valid_name(name: &str) -> bool {
 impl EntryTable {
     /// Returns true if the table has an entry that would be missed after a restart, such as a user or a certificate.
     pub fn has_saved_entries(&self) -> bool {
+        let is_dispensable = |name: &str| name.starts_with(PURGE_PREFIX) || name.starts_with(RETIRED_PREFIX);
         self.with_prefix("")
-            .any(|(name, secret)| secret.scope != EntryScope::Memory && !name.starts_with(PURGE_PREFIX))
+            .any(|(name, secret)| secret.scope != EntryScope::Memory && !is_dispensable(name))
     }
 }
 

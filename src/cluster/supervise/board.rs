@@ -31,7 +31,7 @@ pub struct ChildStatus {
     pub restarts: u64,
     /// Error message of the last failure.
     pub last_failure: Option<String>,
-    /// Longest time for which the child has occupied the `cluster` thread at once; `None`: it works on other threads.
+    /// Longest time for which the child has occupied the thread `cluster` or `checks` at once; `None`: it works on other threads.
     pub longest_step_ms: Option<f64>,
     /// Number of events that a part has handled; `None`: the child is not a part.
     pub events: Option<u64>,

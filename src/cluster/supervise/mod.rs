@@ -22,8 +22,9 @@ use std::time::Duration;
 
 use evenkeel_core::sys::{self, Rng};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr, SupervisionEvent};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 
 use self::restarts::{RestartDecision, RestartPolicy};
 pub(crate) use board::ChildMeter;
@@ -75,6 +76,27 @@ impl ChildSpec {
             critical: false,
             stop_timeout: STOP_TIMEOUT_DEFAULT,
             meter: None,
+        }
+    }
+
+    /// Lets the child run on another runtime than its supervisor, with all tasks that it spawns.
+    #[must_use]
+    pub fn on_runtime(self, runtime: Handle) -> Self {
+        let start_here = self.start;
+        let start = move |supervisor: ActorCell| -> StartFuture {
+            // Dropping the set aborts a start that has taken too long.
+            let mut starting = JoinSet::new();
+            starting.spawn_on(start_here(supervisor), &runtime);
+            Box::pin(async move {
+                match starting.join_next().await {
+                    Some(Ok(started)) => started,
+                    Some(Err(_)) | None => Err(SpawnErr::StartupFailed("its thread has ended".into())),
+                }
+            })
+        };
+        Self {
+            start: Box::new(start),
+            ..self
         }
     }
 

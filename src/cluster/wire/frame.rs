@@ -22,11 +22,13 @@ pub enum Kind {
     Speed = 7,
     /// A hint about nodes that accept connections but have just not responded to requests.
     SilenceHint = 8,
+    /// A message by which peers find out whether a data folder is an old copy.
+    Lineage = 9,
 }
 
 impl Kind {
     /// All kinds of messages, for decoding.
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Hello,
         Self::HelloAnswer,
         Self::Hint,
@@ -35,6 +37,7 @@ impl Kind {
         Self::QueryAnswer,
         Self::Speed,
         Self::SilenceHint,
+        Self::Lineage,
     ];
 
     /// Builds the message from this kind and its body.

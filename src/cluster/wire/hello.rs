@@ -142,7 +142,9 @@ impl RejectReason {
                 "the certificate does not contain the peer's id; issue one that contains `<peer.id>.peer.evenkeel` \
                     and `<cluster.name>.cluster.evenkeel`"
             }
-            Self::IdTaken => "two running peers have the same id; give each its own `peer.id`",
+            Self::IdTaken => {
+                "two running peers have the same id; give each its own `peer.id`, as `evenkeel rename` does"
+            }
             Self::Itself => "one of the `seeds` is the peer's own address, which is harmless",
             Self::OtherCluster => {
                 "two clusters with the same name were created separately; run `evenkeel invite` in the one that is \
@@ -214,6 +216,11 @@ impl SoftwareVersion {
         ["evenkeel 0.1.", "evenkeel 0.2."]
             .iter()
             .any(|start| self.0.starts_with(start))
+    }
+
+    /// Returns true if the text of a version names 0.3, whose peers know fewer messages.
+    pub fn is_previous_release(text: &str) -> bool {
+        text.starts_with("evenkeel 0.3.")
     }
 
     /// Returns the name and the version of the software as text.

@@ -14,6 +14,7 @@ mod frame;
 pub(crate) mod fuzzing;
 mod hello;
 mod hint;
+mod lineage;
 mod query;
 #[cfg(test)]
 mod released;
@@ -27,6 +28,7 @@ pub use election::{BallotMemory, ElectionMessage, ElectorStatus, Message, VotePh
 pub use frame::Kind;
 pub use hello::{AdvertisedAddress, Hello, HelloResponse, RejectReason, SoftwareVersion};
 pub use hint::{FailureHint, SilenceHint};
+pub use lineage::{Lineage, LineageMessage, RunMark};
 pub use query::{ElectorsChange, Query, QueryResponse};
 pub use speed::SpeedMessage;
 pub use trunk::{Offer, TrunkEnd, TrunkMessage};

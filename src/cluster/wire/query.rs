@@ -80,6 +80,10 @@ pub enum Query {
     Text([u8; 16]),
     /// Applies a log of purges to the cache of the peer; the log is JSON.
     Purge(Vec<u8>),
+    /// Returns the histories that the peer has or knows of.
+    HistoryDirectory,
+    /// Fetches records of a history as they are stored; the request is JSON.
+    HistoryRecords(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -110,6 +114,8 @@ impl Query {
             self,
             Self::Events
                 | Self::History(_)
+                | Self::HistoryDirectory
+                | Self::HistoryRecords(_)
                 | Self::Check(_)
                 | Self::Rebalance(_)
                 | Self::Requests(_)
@@ -191,6 +197,8 @@ pub(super) mod samples {
             Query::Settings(b"{}".to_vec()),
             Query::Text([8; 16]),
             Query::Purge(b"{}".to_vec()),
+            Query::HistoryDirectory,
+            Query::HistoryRecords(b"{}".to_vec()),
         ]
     }
 

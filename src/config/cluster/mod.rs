@@ -1,11 +1,11 @@
 //! `[cluster]`: the cluster of this peer, its addresses, keys and first electors.
 
+mod advertise;
 mod key_files;
 #[cfg(test)]
 mod tests;
 
-use std::net::ToSocketAddrs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU8;
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ use evenkeel_core::settings::{
     Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, inline, integer, quote, section,
     shorten,
 };
-use evenkeel_core::sys::{self, WatchedFile};
+use evenkeel_core::sys::WatchedFile;
 
+use self::advertise::detect_advertise;
 use self::key_files::KeyFiles;
 use super::loaded::describe_fault;
 use crate::peer::{ClusterSettings, PeerSettings};
@@ -57,12 +58,12 @@ section! {
         listen: Option<SocketAddr> = LISTEN_ADDRESS.optional("required if another key is set"),
         /// Address to which other peers connect. Needed behind NAT.
         advertise: Option<(IpAddr, Option<u16>)> = ADVERTISED
-            .optional("`listen`; if that is 0.0.0.0 or [::], the address of the default route or the route to a seed"),
+            .optional("`listen`; if that is 0.0.0.0 or [::], the address from which this machine reaches its seeds, or else that of the default route"),
         /// UDP port for traffic through other peers, at the address of `listen`. It is open only with `private` regions
         /// or `through_peer`. Of two peers, one has to reach this port of the other.
         traffic_port: Option<u16> = integer(1, 65_535).optional("the port of `listen` plus 1"),
-        /// Peers to connect to first. The list can be the same on every peer, because a peer ignores its own address.
-        /// In the environment and in a flag, entries are separated by commas.
+        /// Peers to connect to first, each by any of its addresses or names. The list may name this peer, and may
+        /// differ between peers. In the environment and in a flag, entries are separated by commas.
         seeds: Vec<Seed> = ListOf(SEED, SEEDS_MAX).default_empty(),
         /// Distance between peers: one machine (`local`), one network (`lan`) or several regions (`wan`). Sets all
         /// timers for connections, gossip and elections.
@@ -72,12 +73,11 @@ section! {
         election_timeout: Option<Duration> =
             duration("100ms", "1m").optional("\"100ms\" for `local`, \"300ms\" for `lan`, \"1500ms\" for `wan`"),
         files: KeyFiles = inline(KeyFiles::read),
-        /// Electors of a new cluster: the peers that elect its leader. Needed if the host name of a seed resolves to
-        /// several peers. Must be the same on every peer. Ignored once the cluster has a catalog.
-        electors: Option<Electors> = ELECTORS.optional("the peers in `seeds`"),
+        /// Electors of a new cluster: the peers that elect its leader. Must be the same on every peer. Ignored once the cluster has a catalog.
+        electors: Option<Electors> = ELECTORS.optional("the peers to which `seeds` lead"),
         /// Number of peers in a new cluster, instead of `electors`. Once this many peers are known, all of them are
         /// electors. Must be the same on every peer.
-        expect: Option<NonZeroU8> = integer(1, ELECTORS_MAX as u64).optional("the peers in `seeds`"),
+        expect: Option<NonZeroU8> = integer(1, ELECTORS_MAX as u64).optional("the peers to which `seeds` lead"),
         /// The cluster exists already, so this peer never creates one: with an empty data folder, it waits until it
         /// meets the others. `evenkeel invite` and `evenkeel join` set this. If nobody has chosen the electors, the
         /// first three peers become electors as soon as they run.
@@ -250,25 +250,6 @@ fn key_beyond_loopback(listen: SocketAddr, advertise: Option<SocketAddr>) -> Opt
     }
 }
 
-/// Returns the default of `advertise` on this machine. Warns if its network routes show no address.
-fn detect_advertise(s: &mut SectionReader<'_>, listen: SocketAddr, seeds: &[Seed]) -> Option<AdvertisedAddress> {
-    let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, seeds));
-    let advertise = default_advertise(listen, own_address);
-
-    if advertise.is_none() && listen.ip().is_unspecified() && listen.port() != 0 {
-        // The network may come up later: until then the peer does not start, and its service manager starts it
-        // again.
-        let message = format!(
-            "other peers cannot connect to {listen}, and this machine has no network route yet that shows its own \
-             address; write advertise = \"10.0.0.1:{}\", with the address of this machine",
-            listen.port()
-        );
-        s.warn("advertise", message);
-    }
-
-    advertise
-}
-
 /// Hint for a cluster key that is missing.
 const CREATE_KEY: &str = "create it with `evenkeel keygen /etc/evenkeel/cluster.key`, copy it to every peer, and write \
     key_file = \"/etc/evenkeel/cluster.key\"";
@@ -304,10 +285,7 @@ const ADVERTISED: Text<(IpAddr, Option<u16>)> = Text::new(
 const SEED: Text<Seed> = Text::new(
     "addresses or host names, each with a port: \"10.0.0.1:7940\", \"peers.internal:7940\"",
     parse_seed,
-    |seed| match seed {
-        Seed::Address(address) => quote(address),
-        Seed::Name(name, port) => format!("\"{name}:{port}\""),
-    },
+    |seed| quote(seed),
 );
 
 fn parse_seed(text: &str) -> Result<Seed, ValueError> {
@@ -333,34 +311,4 @@ fn is_host_name(text: &str) -> bool {
 
     let name = text.strip_suffix('.').unwrap_or(text);
     name.len() <= 253 && name.split('.').all(is_label)
-}
-
-/// Returns the source address of this family for the first seed to which this machine has a route.
-fn address_towards_seeds(family: IpAddr, seeds: &[Seed]) -> Option<IpAddr> {
-    let addresses = seeds.iter().flat_map(|seed| match seed {
-        Seed::Address(address) => vec![*address],
-        Seed::Name(name, port) => (name.as_str(), *port).to_socket_addrs().into_iter().flatten().collect(),
-    });
-    addresses
-        .filter(|seed| seed.is_ipv4() == family.is_ipv4())
-        .find_map(|seed| sys::source_address(seed.ip()))
-}
-
-/// Returns the address to which other peers connect if the settings have none; `None` if it is known only after the
-/// start, or not at all.
-fn default_advertise(
-    listen: SocketAddr,
-    outgoing_address: impl Fn(IpAddr) -> Option<IpAddr>,
-) -> Option<AdvertisedAddress> {
-    if listen.port() == 0 {
-        return None;
-    }
-
-    let address = if listen.ip().is_unspecified() {
-        // A socket for all IPv6 addresses accepts IPv4, too.
-        outgoing_address(listen.ip()).or_else(|| outgoing_address(Ipv4Addr::UNSPECIFIED.into()))?
-    } else {
-        listen.ip()
-    };
-    AdvertisedAddress::new(SocketAddr::new(address, listen.port()))
 }

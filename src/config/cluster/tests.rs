@@ -589,7 +589,7 @@ fn a_wildcard_listen_address_is_replaced_by_the_outgoing_address() {
         ("0.0.0.0:0", Some(own), None),
         ("10.0.0.1:7945", Some(own), Some("10.0.0.1:7945")),
     ] {
-        let found = default_advertise(listen.parse().unwrap(), |family| own.filter(|_| family.is_ipv4()));
+        let found = advertise::default_advertise(listen.parse().unwrap(), |family| own.filter(|_| family.is_ipv4()));
         let found = found.map(|address| address.get().to_string());
         assert_eq!(found.as_deref(), advertised, "{listen} {own:?}");
     }

@@ -192,10 +192,9 @@ const ROWS: [Constraint; 16] = [
         scope: ConstraintScope::All,
         check: |proposal, facts| {
             let driver = proposal.driver?;
-            let has = facts
-                .executors
-                .values()
-                .any(|executor| executor.drivers.contains_key(driver));
+            let may_act = |executor: &&ExecutorFacts| !executor.is_retired || proposal.plan != PlanKind::Start;
+            let mut executors = facts.executors.values().filter(may_act);
+            let has = executors.any(|executor| executor.drivers.contains_key(driver));
             (!has).then(|| match find_driver_error(driver, facts) {
                 Some((peer, error)) => format!("driver \"{driver}\" of peer \"{peer}\" does not work: {error}"),
                 None => {
@@ -297,8 +296,10 @@ const ROWS: [Constraint; 16] = [
             let count = count_nodes_in_region(proposal, facts);
             // In other regions, a pool needs none of the nodes that were started earlier.
             let is_scaled = scaled_regions(proposal.pool, scaling, facts).contains(proposal.region);
-            // Another node starts in place of one that is down.
-            (count <= least && is_scaled && proposal.trigger != VERDICT_DOWN).then(|| {
+            // Another node starts in place of one that is down, or whose machine is about to go.
+            let is_replaced =
+                proposal.trigger == VERDICT_DOWN || proposal.node.is_some_and(|id| facts.runs_at_retired_peer(id));
+            (count <= least && is_scaled && !is_replaced).then(|| {
                 let nodes = format_count(count, "node");
                 format!(
                     "the pool has {nodes} in region \"{}\", and min_nodes is {least}",
@@ -374,16 +375,28 @@ fn describe_last_move(proposal: &PlanProposal<'_>, ago_s: u64, facts: &Facts<'_>
 
 /// Returns the time since each move of a node in milliseconds, the oldest move first. If the clock of an earlier leader
 /// was ahead, the time is 0. Moves that are more than a day in the future are ignored, because that clock was wrong.
-fn move_ages_ms<'a>(proposal: &PlanProposal<'a>, facts: &Facts<'a>) -> impl Iterator<Item = u64> {
+fn move_ages_ms(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> impl Iterator<Item = u64> {
     let now_ms = facts.wall_now_ms;
-    let moves = proposal
-        .node
-        .and_then(|node| facts.managed.nodes.get(node))
-        .map(|managed| managed.moves_ms.clone());
-    let moves = moves.unwrap_or_default().into_iter();
+    let managed = proposal.node.and_then(|node| facts.managed.nodes.get(node));
+    let mut moves = managed.map(|managed| managed.moves_ms.clone()).unwrap_or_default();
+
+    // The limits keep a node from wandering. Work on its servers must not cost it the move after a failure.
+    if proposal.trigger != FORCED {
+        let plans = facts.managed.attempts.iter().map(|attempt| &attempt.plan);
+        for plan in plans.filter(|plan| plan.trigger == FORCED && Some(&plan.node) == proposal.node) {
+            moves.retain(|at_ms| *at_ms != plan.at_ms());
+        }
+    }
     moves
+        .into_iter()
         .filter(move |at_ms| at_ms.saturating_sub(now_ms) < 24 * HOUR_MS)
         .map(move |at_ms| now_ms.saturating_sub(at_ms))
+}
+
+/// Returns whether `moves_per_hour` or `cooldown` forbids a move.
+pub(super) fn exceeds_move_limits(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> bool {
+    let mut limits = ROWS.iter().filter(|row| row.scope == ConstraintScope::Limited);
+    limits.any(|row| (row.check)(proposal, facts).is_some())
 }
 
 /// Returns whether an active alert says that a node uses too much CPU or memory.

@@ -1,15 +1,15 @@
-//! Started nodes that are down: since when, and whether they can be moved or must be replaced.
+//! Nodes that are down: since when, and whether they can be moved or must be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{AdminState, Node, NodeId, PlanKind, Pool, RegionName, Server, ServerId, Verdict};
 
-use super::constraint::{PlanProposal, find_violation};
+use super::constraint::{PlanProposal, exceeds_move_limits, find_violation};
 use super::facts::{Facts, counts_for_scaling};
 use super::lost_nodes::LostNodes;
 use super::started_nodes::is_stoppable;
-use super::trigger::LOAD_HIGH;
+use super::trigger::{LOAD_HIGH, VERDICT_DOWN};
 
 /// Minimum time for which a node must be down before it is replaced, even if failover would move it earlier. A node
 /// that restarts keeps its place.
@@ -19,11 +19,13 @@ const DOWN_FOR_MIN: Duration = Duration::from_secs(60);
 /// a node on a dead server, its region can have no other plan.
 const RETRY_AFTER_MS: u64 = 3_600_000;
 
-/// Nodes that scaling started and that are down.
+/// Nodes of pools with failover or scaling that are down.
 #[derive(Debug, Default)]
 pub(super) struct DownNodes {
     /// The nodes, each with the time since which it has been down.
     since: BTreeMap<NodeId, Instant>,
+    /// Those of them that scaling started. Only these are replaced.
+    started: BTreeSet<NodeId>,
     /// Servers that have just failed a probe, so that failover cannot move a node there.
     unreachable: BTreeSet<ServerId>,
 }
@@ -38,16 +40,17 @@ impl DownNodes {
     ) {
         let is_down = |id: &&NodeId| facts.nodes.get(*id).is_some_and(|node| node.verdict == Verdict::Down);
         let before = std::mem::take(&mut self.since);
-        let down = facts.managed.started.keys().filter(is_down);
+        let down = facts.nodes.keys().filter(is_down);
         self.since = down
             .map(|id| (id.clone(), before.get(id).copied().unwrap_or(now)))
             .collect();
+        self.started = facts.managed.started.keys().filter(is_down).cloned().collect();
         self.unreachable = unreachable.cloned().collect();
     }
 
-    /// Returns the ids of the nodes that are down, however short.
+    /// Returns the ids of the started nodes that are down, however short.
     pub(super) fn ids(&self) -> impl Iterator<Item = &NodeId> {
-        self.since.keys()
+        self.started.iter()
     }
 
     /// Returns the node that must stop before another one can start, and the time for which it has been down. `None`
@@ -76,7 +79,7 @@ impl DownNodes {
         is_at_max_nodes(pool, region, lost, facts).then_some(longest_down)
     }
 
-    /// Counts the nodes of a pool in a region whose containers have ended for good, and that failover cannot move.
+    /// Counts the nodes of a pool in a region that are dead, and that failover cannot move.
     /// `lost`: nodes that are not counted.
     pub(super) fn count_ended_nodes(
         &self,
@@ -90,9 +93,41 @@ impl DownNodes {
             counts_for_scaling(node, region, facts)
                 && node.admin == AdminState::Enabled
                 && !lost.contains(&node.id)
-                && self.has_ended_for_good(node, pool, region, facts, now)
+                && (self.has_ended_for_good(node, pool, region, facts, now)
+                    || self.waits_for_move_limits(node, pool, lost, facts, now))
         });
         u32::try_from(nodes.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns whether failover would move a node that is down, if it had not moved too often or too recently.
+    fn waits_for_move_limits(
+        &self,
+        node: &Node,
+        pool: &Pool,
+        lost: &LostNodes,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> bool {
+        let Some(failover) = pool.failover.as_ref().filter(|failover| failover.enabled) else {
+            return false;
+        };
+        let is_due = self
+            .since
+            .get(&node.id)
+            .is_some_and(|since| now >= *since + failover.down_for);
+        // A move that has begun counts for the limits too.
+        let is_moving = || facts.managed.plans.values().any(|plan| plan.node == node.id);
+        let proposal = PlanProposal {
+            plan: PlanKind::Move,
+            node: Some(&node.id),
+            pool,
+            region: facts.region_of(node),
+            driver: None,
+            trigger: VERDICT_DOWN,
+            ignores_limits: false,
+            lost,
+        };
+        is_due && !is_moving() && exceeds_move_limits(&proposal, facts)
     }
 
     /// Returns whether the container of a node has ended for good, and failover cannot move the node.
@@ -109,14 +144,14 @@ impl DownNodes {
             && !self.can_be_moved(node, pool, region, facts)
     }
 
-    /// Returns the time for which a node has been down, if that is so long that it may be replaced.
+    /// Returns the time for which a started node has been down, if that is so long that it may be replaced.
     pub(super) fn time_down_for_good(&self, node: &Node, pool: &Pool, now: Instant) -> Option<Duration> {
         let down_for = pool
             .failover
             .as_ref()
             .map_or(Duration::ZERO, |failover| failover.down_for)
             .max(DOWN_FOR_MIN);
-        let lasted = now.saturating_duration_since(*self.since.get(&node.id)?);
+        let lasted = now.saturating_duration_since(*self.since.get(self.started.get(&node.id)?)?);
         (lasted >= down_for).then_some(lasted)
     }
 

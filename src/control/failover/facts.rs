@@ -68,6 +68,15 @@ impl<'a> Facts<'a> {
         node.target_region().unwrap_or(self.home)
     }
 
+    /// Returns whether scaling has started a node at a peer that is retired, and still responds.
+    pub(super) fn runs_at_retired_peer(&self, id: &NodeId) -> bool {
+        let Some(started) = self.managed.started.get(id) else {
+            return false;
+        };
+        let (_, peer) = self.managed.locate_started_node(id, started);
+        self.executors.get(peer).is_some_and(|executor| executor.is_retired)
+    }
+
     /// Returns a node and its pool.
     pub fn node(&self, id: &NodeId) -> Option<(&'a Pool, &'a Node)> {
         self.catalog.nodes().find(|(_, node)| node.id == *id)
@@ -160,6 +169,8 @@ impl RegionFacts {
 pub struct ExecutorFacts {
     /// True if the peer is the leader itself.
     pub is_leader: bool,
+    /// True if the peer is retired. It then starts no nodes, and its own are the first to stop.
+    pub is_retired: bool,
     /// Region of the peer that has the drivers.
     pub region: RegionName,
     /// The period up to its last report in which the peer has seen that region healthy without a break.

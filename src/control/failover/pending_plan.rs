@@ -195,9 +195,9 @@ pub(super) fn plan_key(plan: PlanKind, node: Option<&NodeId>, pool: &PoolName, r
     }
 }
 
-/// Selects the peer whose driver carries out a requested plan: the one that runs the node, else one in the region, else
-/// one without a region in its settings, else the one with the fewest plans and nodes. A node can be stopped only by
-/// the peer that runs it, if that is known.
+/// Selects the peer whose driver carries out a requested plan: the one that runs the node, else one that is not
+/// retired, else one in the region, else one without a region in its settings, else the one with the fewest plans and
+/// nodes. A node can be stopped only by the peer that runs it, if that is known.
 pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, facts: &Facts<'_>) -> Option<PeerId> {
     let owner = request.node.and_then(|node| find_owner(&node.id, driver, facts));
     if request.plan == PlanKind::Stop && owner.is_some() {
@@ -219,6 +219,7 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         // outside.
         (
             !is_owner,
+            executor.is_retired,
             is_outside,
             !is_in_region,
             count_nodes_and_plans(peer, facts),

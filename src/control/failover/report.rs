@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::state::State;
 use evenkeel_cluster::wire::Query;
-use evenkeel_core::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
+use evenkeel_core::model::{AdminState, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
 use evenkeel_core::report::{Counters, Traffic};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use evenkeel_driver::{ContainerAddresses, DriverList, NodeUsage};
@@ -168,8 +169,9 @@ pub(super) fn container_locations(
 /// Returns the live peers with a recent failover report, and their working drivers. This peer must be the leader.
 pub(super) fn executor_facts(
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
-    members: &Members,
+    state: &State,
 ) -> BTreeMap<PeerId, ExecutorFacts> {
+    let members = &state.members;
     let mut executors = BTreeMap::new();
     for member in members.iter() {
         let Some((received_at, report)) = reports.get(&member.id) else {
@@ -178,6 +180,7 @@ pub(super) fn executor_facts(
         let healthy_since = report.region_healthy_for.and_then(|time| received_at.checked_sub(time));
         let mut facts = ExecutorFacts {
             is_leader: member.id == members.own().id,
+            is_retired: state.is_retired(&member.id),
             region: member.region.clone(),
             region_healthy: healthy_since.map(|since| since..*received_at),
             ..ExecutorFacts::default()

@@ -54,7 +54,7 @@ pub(super) struct ScaledPool<'a> {
     pub(super) scaling: &'a Scaling,
     /// Number of nodes of the pool in the region, without lost ones.
     pub(super) count: u32,
-    /// Number of these nodes whose containers have ended for good, and that failover cannot move.
+    /// Number of these nodes that are dead, and that failover cannot move.
     pub(super) ended: u32,
 }
 
@@ -382,7 +382,9 @@ fn demand_by_load(forecast: &StopForecast<'_>, scaled: ScaledPool<'_>) -> Scalin
     }
     if count.saturating_sub(ended) < scaling.min_nodes {
         let least = scaling.min_nodes;
-        return ScalingDemand::More(format!("{ended} of {count} nodes have ended, and min_nodes is {least}"));
+        return ScalingDemand::More(format!(
+            "{ended} of {count} nodes are dead and cannot be moved, and min_nodes is {least}"
+        ));
     }
 
     // Without usable nodes the load is unknown. A move or another region has to help.

@@ -13,7 +13,10 @@ pub(super) fn select_node_to_stop<'a>(pool: &'a Pool, region: &RegionName, facts
     let started = started_nodes(pool, region, facts);
     let can_stop = |node: &Node| is_stoppable(node, pool, facts) && !has_failed_to_stop(&node.id, facts);
     started
-        .max_by_key(|(node, plan_id)| (can_stop(node), !is_usable(node, facts), *plan_id))
+        .max_by_key(|(node, plan_id)| {
+            let must_go = facts.runs_at_retired_peer(&node.id);
+            (can_stop(node), must_go, !is_usable(node, facts), *plan_id)
+        })
         .map(|(node, _)| node)
 }
 

@@ -18,9 +18,11 @@ use evenkeel_core::view::ViewCell;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep_until, timeout};
 
+use super::archive::{Archive, StoreName};
+use super::db::DbError;
 use super::encoding;
 use super::metrics::HistoryCounters;
-use super::query::{HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, Resolution, TimelineItem};
+use super::query::{HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, Resolution, TimelineItem};
 use super::reader::{self, PageBuilder};
 use super::sampler::Sampler;
 use super::series::{RecordSeries, SampleInterval};
@@ -56,17 +58,18 @@ impl WriterMessage {
 /// The history of a peer. All clones share the same one.
 #[derive(Clone, Debug)]
 pub struct History {
-    own: PeerId,
-    events: EventLog,
+    pub(super) name: StoreName,
+    pub(super) events: EventLog,
     /// The part on disk; `None`: the history consists of the events in memory.
-    disk: Option<Arc<DiskHistory>>,
+    pub(super) disk: Option<Arc<DiskHistory>>,
 }
 
 #[derive(Debug)]
-struct DiskHistory {
+pub(super) struct DiskHistory {
     interval: Duration,
-    store: Arc<HistoryStore>,
-    counts: Arc<HistoryCounters>,
+    pub(super) store: Arc<HistoryStore>,
+    pub(super) archive: Archive,
+    pub(super) counts: Arc<HistoryCounters>,
     questions: Arc<Semaphore>,
     records: SyncSender<WriterMessage>,
     inbox: Mutex<Receiver<WriterMessage>>,
@@ -88,6 +91,7 @@ impl History {
             Arc::new(DiskHistory {
                 interval,
                 store: Arc::new(HistoryStore::new(&folder, keep)),
+                archive: Archive::new(&folder, keep),
                 counts: Arc::default(),
                 questions: Arc::new(Semaphore::new(HISTORY_QUESTIONS_MAX)),
                 records,
@@ -98,7 +102,15 @@ impl History {
                 writers: watch::Sender::new(0),
             })
         });
-        Self { own, events, disk }
+        let name = StoreName { peer: own, since_ms: 0 };
+        Self { name, events, disk }
+    }
+
+    /// Sets the time at which the history in this folder began, which tells it from others of the same peer.
+    #[must_use]
+    pub fn with_begin(mut self, since_ms: u64) -> Self {
+        self.name.since_ms = since_ms;
+        self
     }
 
     /// Returns the metrics of the history; `None` if it is not stored on disk.
@@ -143,7 +155,7 @@ impl History {
         // Nothing is sent: the receiver wakes when the thread ends or panics, because that drops the sender.
         let (exit_sender, mut thread_exit) = oneshot::channel::<()>();
 
-        let own = self.own.clone();
+        let own = self.name.peer.clone();
         let events = self.events.clone();
         let thread_disk = Arc::clone(disk);
         let weak_alive = Arc::downgrade(&alive);
@@ -249,26 +261,27 @@ impl History {
 
     /// Answers a query with the records of this peer; `None` if it cannot.
     pub async fn answer(&self, query: HistoryQuery) -> Option<HistoryResponse> {
+        self.answer_in(HistoryScope::Own, query).await
+    }
+
+    /// Answers a query with a part of what this peer has; `None` if it cannot.
+    pub async fn answer_in(&self, scope: HistoryScope, mut query: HistoryQuery) -> Option<HistoryResponse> {
         let Some(disk) = &self.disk else {
             return self.answer_from_memory(&query);
         };
+        if let HistoryScope::ChangedSince(mark) = scope
+            && let Some(from_ms) = disk.archive.oldest_change_since(mark)
+        {
+            query.from_ms = from_ms;
+        }
 
         let turn = Arc::clone(&disk.questions).acquire_owned().await.ok()?;
-        let store = Arc::clone(&disk.store);
+        let read_disk = Arc::clone(disk);
         let store_query = query.clone();
         let read = spawn_blocking(move || {
             // The permit is held until the read ends, even if the caller stops waiting for it.
             let _turn = turn;
-            match store_query.what {
-                HistoryKind::Events => reader::read_events(&store, &store_query).map(StoredPage::Events),
-                HistoryKind::Samples(resolution) => {
-                    reader::read_samples(&store, &store_query, resolution, sys::wall_now_ms()).map(StoredPage::Samples)
-                }
-                HistoryKind::Regions(resolution) => {
-                    reader::read_region_samples(&store, &store_query, resolution).map(StoredPage::Regions)
-                }
-                HistoryKind::SpeedTests => reader::read_speed_tests(&store, &store_query).map(StoredPage::SpeedTests),
-            }
+            read_disk.read_page(&scope, &store_query)
         });
 
         let stored = read.await.ok()?;
@@ -346,6 +359,51 @@ fn events_response(page: &HistoryPage<Event>) -> HistoryResponse {
 }
 
 impl DiskHistory {
+    /// Reads a page of a query. Blocks.
+    fn read_page(&self, scope: &HistoryScope, query: &HistoryQuery) -> Result<StoredPage, DbError> {
+        let store = match scope {
+            HistoryScope::Inherited(name) => self.archive.inherited.find(name)?,
+            HistoryScope::Own | HistoryScope::WithCopies | HistoryScope::ChangedSince(_) => Arc::clone(&self.store),
+        };
+        match query.what {
+            HistoryKind::Events if *scope == HistoryScope::Own => {
+                reader::read_events(&store, query).map(StoredPage::Events)
+            }
+            HistoryKind::Events => reader::read_events_with_copies(&store, query).map(StoredPage::Events),
+            HistoryKind::Samples(resolution) => {
+                reader::read_samples(&store, query, resolution, sys::wall_now_ms()).map(StoredPage::Samples)
+            }
+            HistoryKind::Regions(resolution) => {
+                reader::read_region_samples(&store, query, resolution).map(StoredPage::Regions)
+            }
+            HistoryKind::SpeedTests => reader::read_speed_tests(&store, query).map(StoredPage::SpeedTests),
+        }
+    }
+
+    /// Runs work that writes to the folder on a blocking thread, unless the history is being closed.
+    pub(super) async fn write_aside<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, DbError> + Send + 'static,
+    ) -> Result<T, DbError> {
+        // The guard comes first, so that whoever ends the history either waits for it or is seen here.
+        let guard = WriterGuard::new(self);
+        if self.is_ending.load(SeqCst) {
+            return Err(DbError::Refused("the peer is shutting down".to_owned()));
+        }
+
+        let done = spawn_blocking(move || {
+            let outcome = work(&guard.0);
+            if guard.0.is_ending.load(SeqCst) {
+                // The writer may have closed the files before this work opened some again.
+                guard.0.store.close();
+                guard.0.archive.inherited.close();
+            }
+            outcome
+        });
+        done.await
+            .unwrap_or_else(|error| Err(DbError::Refused(error.to_string())))
+    }
+
     fn enqueue(&self, message: WriterMessage) {
         if let Err(TrySendError::Full(lost) | TrySendError::Disconnected(lost)) = self.records.try_send(message) {
             self.counts.dropped.fetch_add(lost.record_count() as u64, SeqCst);
@@ -385,6 +443,10 @@ impl DiskHistory {
             self.counts.set_write_began(Some(now));
             writer.tick(now, sys::wall_now_ms());
             self.counts.set_write_began(None);
+            if let Some(at_ms) = writer.take_oldest_new_event_ms() {
+                self.archive.record_change(at_ms);
+            }
+            self.archive.inherited.tidy_if_due(&self.counts, now);
 
             let had_work = message.is_some() || self.counts.written.load(SeqCst) != written_before;
             pause = match writer.idle_until() {
@@ -397,6 +459,7 @@ impl DiskHistory {
             store_message(&mut writer, &record);
         }
         writer.close(sys::wall_now_ms());
+        self.archive.inherited.close();
         self.has_ended.send_replace(true);
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! `sampler.rs` samples the view, and `writer/` writes the samples and the events on a thread of its own. `store/`
 //! manages the files on disk, `db.rs` one of their databases, and `encoding.rs` the format of the records. `reader.rs`
-//! responds to queries, `peer/history.rs` sends them to all peers, and `timeline.rs` merges the responses. Nothing
-//! waits for the history: neither a start, nor a request, nor the thread that keeps time.
+//! responds to queries, `peer/history.rs` sends them to all peers, and `timeline.rs` merges the responses. `archive/`
+//! lets the past outlive the machines. Nothing waits for the history: neither a start, nor a request, nor the thread that keeps time.
 //!
 //! All events pass through `telemetry/events.rs`, which keeps the latest ones and those that are not written yet. They
 //! are recorded where they are detected:
@@ -24,6 +24,7 @@
 //! incarnation. If each peer detects the event by itself, `EventKind::deduplication_key` returns its subject instead,
 //! and reports of several peers within ten seconds are one event.
 
+mod archive;
 mod cluster_events;
 mod db;
 mod encoding;
@@ -42,13 +43,17 @@ mod store;
 mod timeline;
 mod writer;
 
+pub use archive::{
+    Directory, DirectoryRequest, Handover, KNOWN_STORES, KnownStores, PastSources, RecordsRequest, StoreName,
+    claim_folder, find_keepers, store_of,
+};
 pub use db::allocate_database_statics;
 pub use encoding::RecordError;
 pub use handle::History;
 pub use metrics::{HistoryCounters, State};
 pub use query::{
-    HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, Resolution, TimelineItem,
-    TimelinePosition, TimelinePositionError,
+    HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, RegionSample, Resolution,
+    ScopedQuery, TimelineItem, TimelinePosition, TimelinePositionError,
 };
 pub use recorder::ClusterEventRecorder;
 pub use series::{Retention, SampleInterval};

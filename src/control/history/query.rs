@@ -10,6 +10,7 @@ use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::model::{Event, NodeId, NodeSample, PoolName, RegionName, SpeedTestResult, SpeedTestSubject};
 use serde::{Deserialize, Serialize};
 
+use super::archive::StoreName;
 use super::series::SampleInterval;
 use super::timeline::NEAR_MS;
 
@@ -34,7 +35,34 @@ pub struct HistoryQuery {
     pub only: HistoryFilter,
 }
 
-impl PeerCall for HistoryQuery {
+/// A query as one peer sends it to another.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct ScopedQuery {
+    /// The records that are wanted.
+    #[serde(flatten)]
+    pub query: HistoryQuery,
+    /// The part of the history in which they are. Version 0.3 neither sends nor reads this.
+    #[serde(default)]
+    pub scope: HistoryScope,
+}
+
+/// A part of what a peer has on its disk.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryScope {
+    /// Its own records. A peer of 0.3 would show some copies of events as further events.
+    #[default]
+    Own,
+    /// Its own records, and its copies of the events of other peers.
+    WithCopies,
+    /// The same, from the oldest event on that it has got since it published this number of its changes. If it does not
+    /// know that, the range of the query applies.
+    ChangedSince(u64),
+    /// The samples and speed tests that it has inherited from another peer.
+    Inherited(StoreName),
+}
+
+impl PeerCall for ScopedQuery {
     type Response = HistoryResponse;
 
     fn query(&self) -> serde_json::Result<Query> {
@@ -260,6 +288,20 @@ pub enum HistoryResponse {
     Regions(HistoryPage<RegionSample>),
     /// Results of speed tests.
     SpeedTests(HistoryPage<SpeedTestResult>),
+}
+
+impl HistoryResponse {
+    /// Returns the events in the response, without those of a later version that this one cannot read.
+    pub fn into_events(self) -> Option<HistoryPage<Event>> {
+        let Self::Events(HistoryPage { items, next }) = self else {
+            return None;
+        };
+        let items = items.into_iter().filter_map(|item| serde_json::from_value(item).ok());
+        Some(HistoryPage {
+            items: items.collect(),
+            next,
+        })
+    }
 }
 
 impl HistoryQuery {

@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::model::{Event, NodeId, NodeSample, PoolName, RegionName, SpeedTestResult};
 
+use super::archive::is_key_of_copy;
 use super::db::DbError;
 use super::encoding::{self, NodeNameMode};
 use super::merge_samples::{MergeDimension, SampleMerger};
@@ -18,6 +19,22 @@ use super::store::{HistoryStore, key, read_key};
 /// Reads events. The result also has matching events before the begin of the page, because the caller merges events of
 /// several peers and needs them for that.
 pub(super) fn read_events(store: &HistoryStore, query: &HistoryQuery) -> Result<HistoryPage<Event>, DbError> {
+    read_selected_events(store, query, |key| !is_key_of_copy(key))
+}
+
+/// Reads events like [`read_events`], together with the copies of those of other peers.
+pub(super) fn read_events_with_copies(
+    store: &HistoryStore,
+    query: &HistoryQuery,
+) -> Result<HistoryPage<Event>, DbError> {
+    read_selected_events(store, query, |_| true)
+}
+
+fn read_selected_events(
+    store: &HistoryStore,
+    query: &HistoryQuery,
+    is_selected: impl Fn(&[u8]) -> bool,
+) -> Result<HistoryPage<Event>, DbError> {
     let from = key(query.from_ms, &[]);
     let until = key(query.until_ms, &[]);
     let mut page = PageBuilder::new(query);
@@ -28,12 +45,12 @@ pub(super) fn read_events(store: &HistoryStore, query: &HistoryQuery) -> Result<
         pool.as_ref().map(PoolName::as_str),
     ];
 
-    store.scan(RecordSeries::Events, &from, &until, &mut |_, value| {
-        if !names
+    store.scan(RecordSeries::Events, &from, &until, &mut |key, value| {
+        let may_match = names
             .iter()
             .flatten()
-            .all(|name| encoding::may_contain_name(value, name))
-        {
+            .all(|name| encoding::may_contain_name(value, name));
+        if !may_match || !is_selected(key) {
             return ControlFlow::Continue(());
         }
         match encoding::decode_json::<Event>(value) {

@@ -56,6 +56,11 @@ impl RecordSeries {
         Self::SpeedTests,
     ];
 
+    /// Returns the series with this [name](Self::name).
+    pub(super) fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|series| series.name() == name)
+    }
+
     /// Returns the prefix of the folder names of its windows.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -131,6 +136,12 @@ impl Retention {
             RecordSeries::Events | RecordSeries::SpeedTests => self.events,
         };
         u64::try_from(retention.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the time for which any record is kept, in milliseconds.
+    pub(super) fn longest_ms(&self) -> u64 {
+        let retentions = RecordSeries::ALL.map(|series| self.retention_ms(series));
+        retentions.into_iter().max().unwrap_or_default()
     }
 
     /// Returns the shortest interval, at least `shortest`, whose samples of this age are still stored.

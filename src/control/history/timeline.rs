@@ -59,6 +59,17 @@ pub fn merge_events(
     first_page(merged, page_length, end)
 }
 
+/// Returns one report for each event that is among the `offered` ones, and not among the `known` ones.
+pub(super) fn select_new_events(known: Vec<Event>, offered: Vec<Event>) -> Vec<Event> {
+    let known_ids: BTreeSet<String> = known.iter().map(|event| event.id.clone()).collect();
+    let mut reports = [known, offered].concat();
+    reports.sort_by_cached_key(TimelineItem::position);
+
+    let merged = merge_duplicate_reports(reports).into_iter();
+    let new = merged.filter(|item| item.places().all(|place| !known_ids.contains(&place.name)));
+    new.map(|item| item.event).collect()
+}
+
 /// Merges the reports about the same event: those with the same id, and those that different peers made about the same
 /// subject at about the same time. `reports` is sorted by time.
 fn merge_duplicate_reports(reports: Vec<Event>) -> Vec<TimelineEvent> {
@@ -79,7 +90,9 @@ fn merge_duplicate_reports(reports: Vec<Event>) -> Vec<TimelineEvent> {
 
         if let Some(index) = original_index {
             let original = &mut merged[index];
-            if event.id != original.event.id {
+            // A report arrives several times if other peers have copies of it.
+            let is_new_id = index_by_id.insert(event.id.clone(), index).is_none();
+            if is_new_id {
                 original.also.push(event.position());
             }
             if !original.by.contains(&event.peer) {

@@ -20,6 +20,10 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::WriterWithoutPrimary => "a listener has no PostgreSQL primary",
         Code::PoolWithoutTls => "the settings lack the [[tls]] of a pool",
         Code::DiskFailing => "the disk cannot be written",
+        Code::LinkImpossible => "an address or the MTU of a path prevents connections to other peers",
+        Code::DataFolderCopied => "the data folder is a copy, and the catalog of the cluster has not arrived",
+        Code::ElectorRenamed => "the data folder is that of a missing elector, which may have been renamed",
+        Code::CatalogDiffers => "the catalog differs from that of the leader",
         Code::CatalogBehind => "the latest catalog cannot be used",
         Code::ChildRestarting => "a component has failed and is restarting",
         Code::ChildGivenUp => "a component has failed too often and is stopped",
@@ -59,9 +63,11 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         | Code::FewElectors
         | Code::PresetUnsuitable
         | Code::VotesLost
+        | Code::IdTaken
         | Code::PeersOutdated
         | Code::NodesFull
         | Code::NodesDraining
+        | Code::RegionDown
         | Code::RegionFull
         | Code::RegionShifted
         | Code::CertificateLate

@@ -3,11 +3,13 @@
 use evenkeel_cluster::catalog::{describe_leader_elsewhere, electors_without_votes};
 use evenkeel_cluster::election::ElectionStatus;
 use evenkeel_cluster::gossip::{PeerRow, leader_known_elsewhere};
+use evenkeel_cluster::link::LinkObstacle;
 use evenkeel_cluster::state::State;
 use evenkeel_cluster::wire::BallotMemory;
 use evenkeel_core::model::{Electors, Members, PeerId, PeerState};
 use evenkeel_core::report::format_count;
 
+use super::copies::advise_disowned;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode, Severity};
 
@@ -50,8 +52,21 @@ pub fn missing_leader_reason(state: &State) -> String {
     let own = &state.members.own().id;
     let status = &state.election;
     let rows = &state.peers;
+    // A refused copy of another peer does not keep this one from anything.
+    let is_own_obstacle =
+        |obstacle: &&LinkObstacle| obstacle.is_own_id_taken() || !matches!(obstacle, LinkObstacle::TakenId(_));
+    if let Some(obstacle) = state.link_obstacles.iter().find(is_own_obstacle) {
+        return format!("{}. {}", obstacle.cause(), obstacle.remedy());
+    }
     if let Some(reason) = describe_leader_elsewhere(own, rows) {
         return reason;
+    }
+    if let Some(reason) = status.disowned() {
+        return format!(
+            "the data folder of this peer {}. {}",
+            reason.describe(),
+            advise_disowned(reason)
+        );
     }
     if is_cut_off_carrier(&state.members, &elector_ids(state), rows) {
         return "this peer reaches no elector. Check its line, and then whether the electors are running.".to_owned();
@@ -157,7 +172,12 @@ fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[Peer
         .map(|elector| &elector.id)
         .filter(|id| !without_votes.contains(id))
         .cloned();
-    let voters = join_ids(&voters.collect::<Vec<_>>());
+    let mut voters: Vec<PeerId> = voters.collect();
+    if voters.is_empty() {
+        // As after a restore of all machines, when a peer without a vote has kept running.
+        voters.extend(without_votes.first().cloned());
+    }
+    let voters = join_ids(&voters);
     // One elector without votes can stay: once the others are forgotten, it no longer waits for them and votes again.
     let commands: Vec<String> = without_votes
         .iter()

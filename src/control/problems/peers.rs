@@ -7,6 +7,7 @@ use evenkeel_cluster::gossip::{ABSENCE_MAX, PeerRow};
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::{PeerId, PeerState, RegionName};
 
+use super::copies::copy_problems;
 use super::leader::join_ids;
 use super::names::join_names;
 use super::now::Now;
@@ -23,7 +24,8 @@ pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> 
         few_electors(state),
         catalog_behind(&state.applied),
     ];
-    problems.into_iter().flatten().chain(outdated_peers(state)).collect()
+    let problems = problems.into_iter().flatten().chain(outdated_peers(state));
+    copy_problems(state).chain(problems).collect()
 }
 
 /// Returns false if a peer is dead or has announced its shutdown. Its death may be noticed seconds after the shutdown.
@@ -76,7 +78,8 @@ fn outdated_peers(state: &State) -> Option<Problem> {
 fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
     let mut missing = state.lost_peers(now.at);
     missing.extend(dead_electors(state).cloned());
-    if missing.is_empty() {
+    // The others run, and refuse this peer.
+    if missing.is_empty() || state.own_id_conflict().is_some() {
         return None;
     }
 

@@ -36,6 +36,8 @@ fn weight(code: ProblemCode) -> (Severity, Option<HealthStatus>) {
         Code::FewElectors | Code::RegionUnreachable => (Severity::Notice, Some(HealthStatus::Healthy)),
         // Another program may move the address here when it is needed.
         Code::ListenerWithoutAddress => (Severity::Warning, Some(HealthStatus::Healthy)),
+        // The problems of its peers and nodes decide the status.
+        Code::RegionDown => (Severity::Critical, None),
         Code::NodesFull | Code::PoolFull | Code::RegionFull | Code::CertificateLate | Code::Alert => {
             (Severity::Warning, None)
         }

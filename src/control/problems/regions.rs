@@ -1,12 +1,17 @@
-//! Regions that are full, or whose traffic is shifted.
+//! Regions that are down or full, or whose traffic is shifted.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use evenkeel_cluster::catalog::{ManagedShift, ManagedState};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::state::State;
 use evenkeel_core::model::RegionName;
+use evenkeel_core::report::format_count;
 use evenkeel_core::view::{NodeView, PoolView, View};
 
+use super::now::Now;
 use super::problem::{Problem, ProblemCode, Severity};
 
 /// The status of the nodes that a region's pools have in other regions, so that no text promises their help
@@ -36,6 +41,55 @@ impl OtherRegionsStatus {
             _ => Self::Down,
         })
     }
+}
+
+/// Finds the other regions that have lost all their peers and nodes. Each causes many other problems.
+pub fn dead_regions(view: &View, state: &State, now: Now) -> Vec<Problem> {
+    let lost = state.lost_peers(now.at);
+    let mut regions: BTreeMap<&RegionName, Vec<&PeerRow>> = BTreeMap::new();
+    for row in state.peers.iter().filter(|row| !row.is_transient) {
+        if let Some(region) = row
+            .region
+            .as_ref()
+            .filter(|region| **region != state.members.own().region)
+        {
+            regions.entry(region).or_default().push(row);
+        }
+    }
+    // A peer that reaches nobody is more likely cut off itself. The line to a private region has its own problems.
+    if regions.len() > 1 && state.members.is_alone() {
+        return Vec::new();
+    }
+    regions.retain(|region, rows| {
+        !state.applied.catalog.is_private(region) && rows.iter().all(|row| lost.contains(&row.id))
+    });
+
+    let mut problems = Vec::new();
+    for (region, rows) in regions {
+        let nodes = view.pools().flat_map(|pool| &pool.nodes);
+        let nodes: Vec<_> = nodes.filter(|node| view.region_of(node.settings()) == region).collect();
+        // Without nodes, the problem of the missing peers says all.
+        if nodes.is_empty() || nodes.iter().any(|node| node.is_usable()) {
+            continue;
+        }
+
+        let message = format!(
+            "Region {region} is down: it has {} and {}, and none responds.",
+            format_count(rows.len(), "peer"),
+            format_count(nodes.len(), "node")
+        );
+        let effect = match OtherRegionsStatus::from_view(view, region) {
+            OtherRegionsStatus::Usable => "Requests that reach other peers go to the nodes of other regions.",
+            OtherRegionsStatus::Missing | OtherRegionsStatus::Down => "No other region can serve its pools.",
+        };
+        let advice = format!("{effect} Check its machines and network. Most other problems follow from this one.");
+        problems.push(Problem {
+            region: Some(region.clone()),
+            since_ms: rows.iter().map(|row| now.ms_at(row.heard)).max(),
+            ..Problem::new(ProblemCode::RegionDown, message, advice)
+        });
+    }
+    problems
 }
 
 /// Finds the regions that get nearly as many requests as their capacity or more, and those that are shifted.

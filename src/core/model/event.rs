@@ -252,6 +252,20 @@ pub enum EventKind {
         /// The address from which it has connected.
         address: IpAddr,
     },
+    /// A peer has found that its data folder is a copy, or that it has another id than before.
+    DataFolderCopied {
+        /// The peer that runs on the folder.
+        member: PeerId,
+        /// What the peer has found and what it does, for people.
+        why: String,
+    },
+    /// A peer was retired, so that its machine can be switched off.
+    PeerRetired {
+        /// The peer that was retired.
+        member: PeerId,
+        /// The user who has retired it.
+        by: String,
+    },
 }
 
 /// A peer, as described by an event.
@@ -329,7 +343,7 @@ pub struct ShiftEvent {
 
 impl EventKind {
     /// The names of all kinds of events.
-    pub const KINDS: [&str; 28] = [
+    pub const KINDS: [&str; 30] = [
         "plan_begun",
         "plan_step",
         "plan_ended",
@@ -358,6 +372,8 @@ impl EventKind {
         "user_change_lost",
         "invitation_used",
         "path_ended",
+        "data_folder_copied",
+        "peer_retired",
     ];
 
     /// Returns the name of this kind of event.
@@ -391,6 +407,8 @@ impl EventKind {
             Self::UserChangeLost { .. } => "user_change_lost",
             Self::InvitationUsed { .. } => "invitation_used",
             Self::PathEnded { .. } => "path_ended",
+            Self::DataFolderCopied { .. } => "data_folder_copied",
+            Self::PeerRetired { .. } => "peer_retired",
         }
     }
 
@@ -406,7 +424,7 @@ impl EventKind {
             Self::VerdictChanged(judged) => judged.verdict == Verdict::Down,
             Self::LeaderChanged { leader, .. } => leader.is_none(),
             Self::AddressMoved { cause, .. } => cause == "failure",
-            Self::UserChangeLost { .. } | Self::PathEnded { .. } => true,
+            Self::UserChangeLost { .. } | Self::PathEnded { .. } | Self::DataFolderCopied { .. } => true,
             Self::AlertRaised(_) | Self::PeerLost(_) | Self::HistoryDamaged { .. } | Self::HistoryFailing { .. } => {
                 true
             }
@@ -420,6 +438,7 @@ impl EventKind {
             | Self::CatalogChanged { .. }
             | Self::NodeTested { .. }
             | Self::InvitationUsed { .. }
+            | Self::PeerRetired { .. }
             | Self::HistoryBack { .. } => false,
         }
     }
@@ -608,6 +627,8 @@ impl fmt::Display for EventKind {
                 let way = if direction == "out" { "through" } else { "for" };
                 write!(f, "the path for traffic {way} peer {member} ended: {why}")
             }
+            Self::DataFolderCopied { member, why } => write!(f, "the data folder of peer {member} {why}"),
+            Self::PeerRetired { member, by } => write!(f, "peer {member} was retired by {by}"),
             Self::InvitationUsed { member, address } => {
                 write!(f, "{member} at {address} has got the cluster key by an invitation")
             }

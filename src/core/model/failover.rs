@@ -103,8 +103,8 @@ section! {
         drain_timeout: Duration = duration("0s", "24h")
             .default("1m")
             .only_with("mode = \"graceful\"", mode.map(|mode| mode == FailoverMode::Graceful)),
-        /// Maximum number of moves of one node in an hour. Moves by operators count too, but operators can ignore the
-        /// limit.
+        /// Maximum number of moves of one node in an hour. Moves by operators count only for further ones of
+        /// operators, who can ignore the limit.
         moves_per_hour: u32 = integer(1, MOVES_KEPT_MAX as u64).default(3),
         /// Minimum time between two moves of a node.
         cooldown: Duration = duration("0s", "24h").default("5m"),

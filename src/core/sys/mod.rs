@@ -73,7 +73,7 @@ pub use rng::Rng;
 pub use service_manager::ServiceManager;
 pub use setting_path::{PathPurpose, SettingPath};
 pub use shared_sockets::SharedSockets;
-pub use source_address::{outgoing_address, source_address};
+pub use source_address::{outgoing_address, path_mtu, source_address};
 pub use stream_listener::{StreamAcceptor, StreamListener};
 pub use stream_socket::StreamSocket;
 pub use suspend::suspended_time;

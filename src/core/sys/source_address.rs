@@ -29,3 +29,14 @@ pub fn source_address(far: IpAddr) -> Option<IpAddr> {
         .map(|own| own.ip())
         .filter(|own| !own.is_unspecified() && !own.is_loopback())
 }
+
+/// Returns the size of the largest packet that this machine sends to an IPv4 address, as its routes and the routers on
+/// the way have told it. Nothing is sent.
+pub fn path_mtu(far: IpAddr) -> Option<u32> {
+    if super::simulation::is_simulated() {
+        return None;
+    }
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((far, 9)).ok()?;
+    rustix::net::sockopt::ip_mtu(&socket).ok()
+}

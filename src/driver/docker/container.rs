@@ -208,8 +208,15 @@ fn parse_is_healthy(status: &str) -> Option<bool> {
 fn relevant_labels(labels: Option<HashMap<String, String>>, owner: &ContainerOwner) -> HashMap<String, String> {
     let mut labels = labels.unwrap_or_default();
     let [cluster, peer, folder] = owner_labels(owner).map(|(label, own)| labels.get(label).map(|text| *text == own));
+    let former_clusters = (owner.former_clusters)();
+    let is_from_before_rename = labels
+        .get(CLUSTER_LABEL)
+        .is_some_and(|label| former_clusters.iter().any(|former| former.to_string() == *label));
+
     match (cluster, peer, folder) {
         (None | Some(true), ..) => {}
+        // With another folder, the owner is a copy that runs beside the original.
+        (_, _, Some(true)) if is_from_before_rename => {}
         (_, Some(true), Some(true)) => drop(labels.remove(PLAN_LABEL)),
         _ => labels.clear(),
     }

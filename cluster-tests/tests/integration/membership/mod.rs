@@ -1,6 +1,7 @@
 //! Tests of the ways into a cluster and out of it: `invite`, `join`, `leave`, and a list of seeds.
 
 mod carrier;
+mod copies;
 mod followed_file;
 mod local_accounts;
 mod machine;

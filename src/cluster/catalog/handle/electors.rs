@@ -1,5 +1,6 @@
 //! Changes of the electors, the peers that vote in elections.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,7 +117,8 @@ impl CatalogHandle {
             };
             self.dial_candidates(&state, &candidates, &mut dialed, &mut dials);
 
-            let counts_as_seed = |row: &PeerRow| seed_addresses.contains(&row.address) || dialed.has_joined_early(row);
+            let at_seeds = self.peers_at(&seed_addresses);
+            let counts_as_seed = |row: &PeerRow| at_seeds.contains(&row.id) || dialed.has_joined_early(row);
             let fitness = |row: &PeerRow| {
                 if candidates.contains(&&row.id) {
                     dialed.fitness(row)
@@ -155,6 +157,14 @@ impl CatalogHandle {
                 last_warning = warning;
             }
         }
+    }
+
+    /// Returns the peers that answer at these addresses.
+    fn peers_at(&self, addresses: &[SocketAddr]) -> Vec<PeerId> {
+        let Some(link) = &self.context.link else {
+            return Vec::new();
+        };
+        addresses.iter().filter_map(|address| link.identify(*address)).collect()
     }
 
     /// Records the results of earlier dials, and starts the dials that are due.

@@ -2,9 +2,11 @@
 //! status.
 //!
 //! `request.rs` handles the requests of the rest of the peer, and `tasks.rs` the results of effects. `values.rs`
-//! fetches, reads and removes values. The decisions are in `election/machine.rs` and the files beside it, and the files
+//! fetches, reads and removes values, and `copies.rs` finds out whether the data folder is an old copy.
+//! The decisions are in `election/machine.rs` and the files beside it, and the files
 //! on disk in `election/store.rs`.
 
+mod copies;
 mod request;
 mod tasks;
 mod values;
@@ -19,9 +21,12 @@ use evenkeel_core::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 
+use self::copies::CopyCheck;
 use self::tasks::ElectionTaskResult;
 use self::values::ValueFetch;
 use super::event::{Event, Leadership, Output, ProposalError};
+use super::folder_origin::{FolderOrigin, FolderUser};
+use super::leader::new_cluster_id;
 use super::quorum::QuorumSize;
 use super::status::ElectionStatus;
 use crate::context::PeerContext;
@@ -34,7 +39,7 @@ use crate::gossip::{ElectionReport, PeerRow};
 use crate::link::{Channel, LinkEvent, LinkEvents, LinkState, MessageTarget, ReceivedMessage};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
-use crate::wire::{ElectionMessage, Message};
+use crate::wire::{ElectionMessage, LineageMessage, Message, WireError};
 
 pub use request::{ElectionRequest, ElectionRequestError};
 
@@ -103,6 +108,10 @@ struct Elector {
     /// True while the data folder says that this peer has never had a link. It may then be emptied at the next start,
     /// so no other peer may learn of its values.
     is_unlinked: bool,
+    /// True while a ballot is being written, however long that takes.
+    is_writing_ballot: bool,
+    origin: Arc<FolderOrigin>,
+    copies: CopyCheck,
 }
 
 enum ElectorEvent {
@@ -112,6 +121,10 @@ enum ElectorEvent {
     Task(ElectionTaskResult),
     /// The data folder no longer says that this peer has never had a link, or cannot be changed.
     MarkedAsLinked,
+    /// The marks of the other peers were written, or cannot be.
+    MarksSaved,
+    /// The data folder says that its ballot is disowned, or cannot be changed.
+    Disowned(Result<(), String>),
 }
 
 type ElectorStep = Step<ElectorEvent>;
@@ -146,6 +159,7 @@ impl Elector {
             self.machine.next_pause_check(now),
             self.catch_up_at,
             self.write_deadline(),
+            self.copies.next_deadline(),
         ];
         let earliest = deadlines.into_iter().flatten().min()?;
         Some(earliest.max(now))
@@ -160,12 +174,25 @@ impl Part for Elector {
 
     /// Loads the ballot from the disk, and creates the state machine of the election from it.
     async fn start(context: PeerContext, (timing, store): Self::Setup) -> Result<Self, String> {
+        let mut rng = Rng::new();
+        let user = FolderUser {
+            id: context.own.id.clone(),
+            is_standalone: context.link.is_none(),
+        };
+        let new_cluster = new_cluster_id(&mut rng);
         let files = Arc::clone(&store);
-        let loaded = spawn_blocking(move || (files.begin(), files.is_unlinked())).await;
-        let (mut stored, is_unlinked) = loaded.map_err(|error| error.to_string())?;
-        if context.link.is_none() {
-            // A standalone peer stays its own elector, even if its id has changed with the host name.
-            stored.ballot.rename_only_elector(&context.own.id);
+        let loaded = spawn_blocking(move || {
+            let mut stored = files.begin();
+            let claimed = files.claim(&user, &mut stored.ballot, new_cluster);
+            (stored, claimed, files.is_unlinked())
+        });
+        let (stored, claimed, is_unlinked) = loaded.await.map_err(|error| error.to_string())?;
+
+        copies::report_claim(&context, &claimed.claim);
+        if let Some(link) = &context.link
+            && claimed.origin.disowned.is_some()
+        {
+            link.set_cluster_id(claimed.cluster);
         }
         for damage in &stored.damage {
             tracing::error!(
@@ -175,7 +202,6 @@ impl Part for Elector {
             );
         }
 
-        let mut rng = Rng::new();
         let settings = ElectionSettings {
             own: context.own.id.clone(),
             timing,
@@ -211,6 +237,9 @@ impl Part for Elector {
             put_aside: stored.put_aside,
             catch_up_at: None,
             is_unlinked,
+            is_writing_ballot: false,
+            copies: CopyCheck::new(claimed.origin.lineage.clone(), claimed.remembered),
+            origin: Arc::new(claimed.origin),
         })
     }
 
@@ -226,7 +255,9 @@ impl Part for Elector {
             self.start_read(entry, step);
         }
 
-        if is_first_step || self.founders != step.state.founders {
+        // A copy belongs to a cluster, and must not found another one while it waits.
+        let may_found = self.origin.disowned.is_none();
+        if may_found && (is_first_step || self.founders != step.state.founders) {
             self.founders.clone_from(&step.state.founders);
             self.handle_event(Event::FirstElectors(self.founders.clone()), step);
         }
@@ -260,12 +291,19 @@ impl Part for Elector {
                 // The announcement for the first link was dropped.
                 self.machine.repeat_announcement(step.now);
             }
+            ElectorEvent::MarksSaved => self.copies.on_marks_saved(),
+            ElectorEvent::Disowned(result) => self.on_disowned(result, step),
         }
     }
 
     /// Handles the timers that are due, publishes the status, and returns the time of the next step. Runs after all
     /// waiting messages, so that a waiting heartbeat still prevents an election timeout.
     fn advance(&mut self, step: &mut ElectorStep) -> Option<Instant> {
+        if self.copies.is_disowning() {
+            self.publish_status();
+            return self.continue_disowning(step);
+        }
+
         let machine_deadline = self.machine.next_deadline();
         if machine_deadline.is_some_and(|deadline| deadline <= sys::now()) {
             self.handle_event(Event::DeadlineReached, step);
@@ -276,6 +314,7 @@ impl Part for Elector {
         }
 
         self.resign_if_disk_hangs(step);
+        self.share_progress(step);
         self.publish_status();
 
         // A request to forget an elector gets its reply once the ballot is on disk and the status is published.
@@ -311,6 +350,10 @@ impl Elector {
 
     /// Feeds an event to the machine, and executes its outputs. Returns the reason if the event is declined.
     fn try_handle_event(&mut self, event: Event, step: &mut ElectorStep) -> Result<(), ProposalError> {
+        if self.copies.is_disowning() {
+            return Err(ProposalError::NotLeading);
+        }
+
         // Record on disk that this peer has had its first link to another peer.
         if self.is_unlinked && matches!(event, Event::Linked(_)) {
             let store = Arc::clone(&self.store);
@@ -329,6 +372,7 @@ impl Elector {
                 Output::Persist { number, ballot } => {
                     let store = Arc::clone(&self.store);
                     self.ballot_write_began = Some(step.now);
+                    self.is_writing_ballot = true;
                     step.write(move || {
                         ElectorEvent::Task(ElectionTaskResult::Persisted(number, store.write_ballot(&ballot)))
                     });
@@ -336,7 +380,8 @@ impl Elector {
                 // Until the data folder is marked as linked, the next start may empty it, so no other peer may learn of
                 // its values. Dropping the message is safe, because the machine repeats lost messages.
                 Output::Send { .. } if self.is_unlinked && self.machine.committed().is_some() => {}
-                Output::Send { to, message } => self.send(to, &message),
+                Output::Send { to, .. } if !self.is_checked_by(&to) => self.announce_lineage(to, step.now),
+                Output::Send { to, message } => self.send(to, message.encode()),
                 Output::Fetch { value, from } => self.start_fetch(value, from, step),
                 Output::Committed(entry) => self.start_read(entry, step),
                 Output::LeaderChanged(leadership) => self.on_leader_change(&leadership),
@@ -385,7 +430,15 @@ impl Elector {
 
 impl Elector {
     fn on_message(&mut self, received: &ReceivedMessage, step: &mut ElectorStep) {
+        if let Ok(message) = LineageMessage::decode(&received.bytes) {
+            return self.on_lineage_message(&received.from, message, step);
+        }
+
         match ElectionMessage::decode(&received.bytes) {
+            Ok(message) if !self.is_checked_by(&received.from) => {
+                self.copies.hold(&received.from, message);
+                self.announce_lineage(received.from.clone(), step.now);
+            }
             Ok(message) => {
                 self.log_heartbeat_if_rejected(&received.from, &message);
                 let from = received.from.clone();
@@ -411,8 +464,9 @@ impl Elector {
 
     fn on_link_event(&mut self, event: LinkEvent, step: &mut ElectorStep) {
         match event {
-            LinkEvent::Up { peer, .. } => self.handle_event(Event::Linked(peer), step),
+            LinkEvent::Up { peer, .. } => self.on_linked(peer, step),
             LinkEvent::Lost { peer, .. } | LinkEvent::Closed { peer, .. } => {
+                self.copies.forget_link(&peer);
                 self.handle_event(Event::Unlinked(peer), step);
             }
             LinkEvent::Missed => self.refresh_links(step),
@@ -433,22 +487,23 @@ impl Elector {
             .cloned()
             .collect();
         for peer in forgotten {
+            self.copies.forget_link(&peer);
             self.handle_event(Event::Unlinked(peer), step);
         }
 
         for link in links {
-            let event = if link.state == LinkState::Up {
-                Event::Linked(link.id)
+            self.copies.forget_link(&link.id);
+            if link.state == LinkState::Up {
+                self.on_linked(link.id, step);
             } else {
-                Event::Unlinked(link.id)
-            };
-            self.handle_event(event, step);
+                self.handle_event(Event::Unlinked(link.id), step);
+            }
         }
     }
 
-    fn send(&self, to: PeerId, message: &ElectionMessage) {
+    fn send(&self, to: PeerId, encoded: Result<Vec<u8>, WireError>) {
         let Some(link) = &self.context.link else { return };
-        match message.encode() {
+        match encoded {
             Ok(bytes) => link.send(MessageTarget::Peer(to), Channel::Election, Bytes::from(bytes)),
             Err(error) => tracing::error!(%error, "Cannot encode an election message for another peer"),
         }
@@ -490,8 +545,11 @@ impl Elector {
             disk_failing: self.disk_error.as_deref().map(Arc::from),
             damage: Arc::clone(&self.damage),
             strangers,
+            origin: Arc::clone(&self.origin),
+            has_other_catalog: self.machine.contradicts_applied_value(),
         };
-        if status != *before {
+        let is_first = self.context.state.load().report.election.is_none();
+        if status != *before || is_first {
             self.publish(status);
         }
     }

@@ -41,6 +41,9 @@ pub enum ElectionRequest {
     },
     /// Returns the permission to act as the leader now; `None` if this peer does not have it.
     Authority(oneshot::Sender<Option<LeaderLease>>),
+    /// Gives up a cluster that nobody has used, unless it has changed since this revision. The peer can then join
+    /// another one.
+    AbandonUnused(Revision),
     /// Prepares the shutdown of the peer. The reply comes when the other peers were notified.
     Stop(oneshot::Sender<()>),
 }
@@ -67,6 +70,7 @@ impl Elector {
             ElectionRequest::Change { change, reply } => self.start_electors_change(change, reply, step),
             ElectionRequest::Forget { peer, reply } => self.start_forgetting(peer, reply, step),
             ElectionRequest::Authority(reply) => send_reply(reply, self.machine.leader_lease(now())),
+            ElectionRequest::AbandonUnused(revision) => self.abandon_unused(revision, step),
             ElectionRequest::Stop(reply) => {
                 self.handle_event(Event::Stop, step);
                 send_reply(reply, ());

@@ -58,6 +58,7 @@ impl Elector {
 
     fn on_ballot_persisted(&mut self, number: u64, result: Result<(), String>, step: &mut ElectorStep) {
         self.ballot_write_began = None;
+        self.is_writing_ballot = false;
 
         match result {
             Ok(()) => {
@@ -154,7 +155,7 @@ impl Elector {
     }
 
     /// Logs only the first error until the disk works again.
-    fn record_disk_error(&mut self, error: String) {
+    pub(super) fn record_disk_error(&mut self, error: String) {
         if self.disk_error.is_none() {
             tracing::error!(
                 error,

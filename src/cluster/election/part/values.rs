@@ -119,7 +119,7 @@ impl Elector {
                 }
 
                 if let Some(link) = &self.context.link {
-                    link.set_cluster_id(entry.cluster);
+                    link.set_cluster_id(Some(entry.cluster));
                 }
                 self.context
                     .state

@@ -34,7 +34,9 @@ use super::transport::DesertedAddresses;
 use super::transport::LinkTransport;
 use super::{keys, public_addresses, quiet};
 use crate::context::PeerContext;
-use crate::link::{Link, LinkEvent, LinkEvents, LinkState, PeerLink, ReceivedMessage};
+use crate::link::{
+    Link, LinkEvent, LinkEvents, LinkState, LinkTiming, LinksSnapshot, PeerLink, ReceivedMessage, find_obstacles,
+};
 use crate::part::{Inbox, Part, Step};
 use crate::state::State;
 use crate::supervise::ChildSpec;
@@ -48,6 +50,8 @@ const READ_PAUSE_MANY: Duration = Duration::from_millis(100);
 const PEERS_FEW: usize = 8;
 /// Number of intervals by which the timer may be late. A longer delay means that this peer itself was stalled.
 const LATE_INTERVALS: u32 = 2;
+/// Minimum time between two searches for the causes of missing links, which ask the kernel about each silent address.
+const OBSTACLES_INTERVAL: Duration = Duration::from_millis(900);
 
 /// Everything that gossip needs beside the context of its peer.
 pub struct GossipSetup {
@@ -112,11 +116,12 @@ struct Gossip {
     linked: BTreeSet<PeerId>,
     /// Further addresses of these peers.
     aliases: Vec<(SocketAddr, PeerId)>,
-    /// The peers whose links have slower timers than the preset; `None` until the link was told.
-    slow_links: Option<BTreeSet<PeerId>>,
+    /// The links that have slower timers than the preset; `None` until the link was told.
+    link_timings: Option<BTreeMap<PeerId, LinkTiming>>,
     names: NameResolver,
     started_at: Instant,
     tick_at: Instant,
+    obstacles_at: Instant,
     /// True if there may be something to write to the gossip state, or to read from it.
     must_sync: bool,
     sync_not_before: Instant,
@@ -183,7 +188,7 @@ impl Part for Gossip {
             paces: transport.paces,
             linked: BTreeSet::new(),
             aliases: Vec::new(),
-            slow_links: None,
+            link_timings: None,
             names: NameResolver::from_system_files(),
             context,
             setup,
@@ -195,6 +200,7 @@ impl Part for Gossip {
             _listener: listener,
             started_at: now,
             tick_at: now,
+            obstacles_at: now,
             must_sync: true,
             sync_not_before: now,
             is_list_due: true,
@@ -238,6 +244,7 @@ impl Part for Gossip {
         if self.tick_at <= now {
             self.tick(&step.state.peers, now);
             self.contact_all_if_transient(&step.state);
+            self.dial_electors(&step.state);
         }
 
         self.collect_own_changes(step);
@@ -286,9 +293,13 @@ impl Drop for Gossip {
 impl Gossip {
     /// Starts a DNS lookup for each seed whose host name is due.
     fn resolve_due_seeds(&mut self, step: &mut Step<Event>) {
-        while let Some(name) = self.seeds.take_due_name(step.now) {
+        let is_alone = step.state.peers.iter().all(|row| row.state == PeerState::Dead);
+        while let Some(name) = self.seeds.take_due_name(is_alone, step.now) {
             let names = self.names.clone();
-            step.spawn(async move { Event::Resolved(name.clone(), names.resolve(&name.0).await) });
+            step.spawn(async move {
+                names.clear_cache().await;
+                Event::Resolved(name.clone(), names.resolve(&name.0).await)
+            });
         }
     }
 
@@ -360,6 +371,8 @@ impl Gossip {
     /// that belong to another cluster or have left permanently.
     fn read_links(&mut self, now: Instant) {
         let links = self.setup.link.known();
+        self.publish_obstacles(&links, now);
+        let state = self.context.state.load();
         let GossipMemory {
             membership,
             reader,
@@ -390,11 +403,45 @@ impl Gossip {
             // A transient peer that was killed says no goodbye, and leaves the list some time after its death.
             let is_unlisted = || membership.peers().all(|peer| peer.sighting.id != link.id);
             let has_expired = || reader.is_transient(&link.id) && is_unlisted();
-            let is_gone_for_good = !is_up && (reader.has_departed(&link.id) || has_expired());
+            let has_retired = || state.is_retired(&link.id) && state.peers.iter().all(|row| row.id != link.id);
+            let is_gone_for_good = !is_up && (reader.has_departed(&link.id) || has_expired() || has_retired());
             if is_of_other_cluster || is_gone_for_good {
                 self.setup.link.forget(&link.id);
             } else if is_up {
                 self.linked.insert(link.id);
+            }
+        }
+    }
+
+    fn publish_obstacles(&mut self, links: &LinksSnapshot, now: Instant) {
+        if now < self.obstacles_at {
+            return;
+        }
+        self.obstacles_at = now + OBSTACLES_INTERVAL;
+
+        let obstacles = find_obstacles(links, self.own.gossip_advertise_addr, sys::path_mtu);
+        if *self.context.state.load().link_obstacles != *obstacles {
+            self.context
+                .state
+                .update(|state| state.link_obstacles = obstacles.into());
+        }
+    }
+
+    /// Dials the leader and the electors that this peer has only heard of. Gossip chooses its partners at random, so in
+    /// a large cluster it would take a minute to meet them, and heartbeats need a link.
+    fn dial_electors(&self, state: &State) {
+        let leader = state.leader_known_anywhere();
+        let electors = state.election.electors.as_ref();
+        let is_needed = |id: &PeerId| leader == Some(id) || electors.is_some_and(|electors| electors.contains(id));
+
+        // Toward peers with the timers of `wan`, the pace of gossip limits the dials.
+        for row in state
+            .peers
+            .iter()
+            .filter(|row| row.state == PeerState::Alive && !row.has_wan_timers)
+        {
+            if is_needed(&row.id) && !self.linked.contains(&row.id) {
+                self.setup.link.identify(row.address);
             }
         }
     }

@@ -1,17 +1,24 @@
 //! Tells the membership, the links and the transport which timers apply toward each peer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{PeerId, PeerState, Preset};
 
 use super::super::partners::{Pace, Paces};
 use super::super::quiet::PeerRelation;
-use super::Gossip;
+use super::{Gossip, PEERS_FEW};
+use crate::gossip::PeerRow;
 use crate::link::LinkTiming;
+use crate::state::State;
+
+/// Time without a heartbeat of a peer after which its link gets the usual keep-alives again. When the heartbeats are
+/// judged, the link then shows whether the peer lives. The list of peers adds up to a second.
+const SUSPICIOUS_SILENCE: Duration = Duration::from_millis(3_500);
 
 impl Gossip {
-    pub(super) fn update_paces(&mut self) {
+    pub(super) fn update_paces(&mut self, now: Instant) {
         // A peer that restarts or leaves waits only a few rounds of its preset for that news to spread.
         let state = self.context.state.load();
         let has_urgent_news = state.report.is_restarting || state.report.is_leaving;
@@ -52,32 +59,46 @@ impl Gossip {
         }
 
         self.memory.membership.set_wan_peers(&wan_peers);
-        self.update_slow_links(wan_peers);
+        self.update_link_timings(&wan_peers, &state, now);
         if **self.paces.load() != paces {
             self.paces.store(Arc::new(paces));
         }
     }
 
-    /// Gives fewer keep-alives to the links to these peers, and with `wan` to those between transient peers.
-    fn update_slow_links(&mut self, mut peers: BTreeSet<PeerId>) {
+    /// Gives fewer keep-alives to the links to `wan_peers`, and in a large cluster to all that need none.
+    fn update_link_timings(&mut self, wan_peers: &BTreeSet<PeerId>, state: &State, now: Instant) {
         let settings = &self.setup.settings;
-        // These are most links of a large cluster. With other presets, their loss would be noticed later.
-        if settings.setup.is_transient && settings.setup.preset == Preset::Wan {
-            let transient = self.memory.membership.peers().filter(|peer| peer.sighting.is_transient);
-            peers.extend(transient.map(|peer| peer.sighting.id.clone()));
-        }
-        if self.slow_links.as_ref() == Some(&peers) {
-            return;
-        }
-
         // DNS answers avoid a peer soon after its last packet.
         let is_in_dns_answers = !settings.public_addresses.is_empty();
-        let timing = if is_in_dns_answers {
+        let quiet_timing = if is_in_dns_answers {
             LinkTiming::WAN
         } else {
             LinkTiming::QUIET
         };
-        self.setup.link.set_wan_peers(peers.clone(), timing);
-        self.slow_links = Some(peers);
+        let mut timings: BTreeMap<PeerId, LinkTiming> =
+            wan_peers.iter().map(|peer| (peer.clone(), quiet_timing)).collect();
+
+        // With other presets, a link notices a death well before the heartbeats do.
+        let is_large = settings.setup.preset == Preset::Wan && state.peers.len() > PEERS_FEW;
+        if is_large
+            && !is_in_dns_answers
+            && let Some(electors) = &state.election.electors
+            && !electors.contains(&settings.id)
+        {
+            let is_heard = |row: &PeerRow| now.saturating_duration_since(row.heard) < SUSPICIOUS_SILENCE;
+            let needs_keep_alives = |row: &PeerRow| electors.contains(&row.id) || !row.public_addresses.is_empty();
+            for row in state
+                .peers
+                .iter()
+                .filter(|row| is_heard(row) && !needs_keep_alives(row))
+            {
+                timings.insert(row.id.clone(), LinkTiming::SPARSE);
+            }
+        }
+
+        if self.link_timings.as_ref() != Some(&timings) {
+            self.setup.link.set_timings(timings.clone());
+            self.link_timings = Some(timings);
+        }
     }
 }

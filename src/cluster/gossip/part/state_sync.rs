@@ -9,6 +9,7 @@ use chitchat::{Chitchat, ChitchatId};
 use evenkeel_core::model::{Member, Members, NodeKey, PeerId, PeerState};
 use evenkeel_core::view::Event;
 
+use super::super::membership::KnownPeer;
 use super::super::peer_info::PeerRow;
 use super::super::reader::SpeedPage;
 use super::{Gossip, GossipMemory, log_changes};
@@ -64,7 +65,7 @@ impl Gossip {
             .counts
             .set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
 
-        self.update_paces();
+        self.update_paces(now);
         let deserted = self.find_deserted_addresses();
         if **self.deserted.load() != deserted {
             self.deserted.store(Arc::new(deserted));
@@ -160,20 +161,29 @@ impl Gossip {
 
         self.context.state.update_and_wake_if(|state| {
             state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
+            let has_other_rows = state.peers.len() != rows.len();
             state.peers = Arc::new(rows);
             let have_members_changed = *state.members != members;
             if have_members_changed {
                 state.members = Arc::new(members);
             }
-            have_peers_changed || have_members_changed
+            have_peers_changed || have_members_changed || has_other_rows
         });
     }
 
-    /// Returns a row for each other peer, with its state and the facts that it has published.
+    /// Returns a row for each other peer, with its state and the facts that it has published. A retired peer that is
+    /// dead has none, so that nothing waits for it or reports it.
     fn peer_rows(&self) -> Vec<PeerRow> {
+        let state = self.context.state.load();
+        let is_gone = |peer: &KnownPeer| {
+            let retirement = state.retired.get(&peer.sighting.id);
+            peer.state == PeerState::Dead && retirement.is_some_and(|retired| retired.covers(peer.sighting.incarnation))
+        };
+
         self.memory
             .membership
             .peers()
+            .filter(|peer| !is_gone(peer))
             .map(|peer| {
                 let facts = self.memory.reader.peer_facts(&peer.sighting.id);
                 PeerRow {
@@ -183,6 +193,8 @@ impl Gossip {
                     address: peer.sighting.address,
                     level: facts.level(),
                     setup: facts.description().map(|description| description.setup),
+                    seeds: facts.description().and_then(|description| description.seeds.clone()),
+                    history: facts.description().and_then(|description| description.history),
                     api: facts.api,
                     software: facts.software,
                     public_addresses: facts.public_addresses,

@@ -7,8 +7,8 @@ use evenkeel_core::model::PeerId;
 use evenkeel_core::model::bounds::{DIAL_ADDRESSES_MAX, DIALS_IN_FLIGHT_MAX};
 
 use super::{ConnectionToken, DialRefusal, LinkMachine, Output};
-use crate::link::LinkEvent;
 use crate::link::outbox::Outbox;
+use crate::link::{LinkEvent, LinkGate};
 use crate::wire::RejectReason;
 
 /// The backoff after the first failed dial. It doubles with each further failure.
@@ -217,6 +217,30 @@ impl LinkMachine {
         let id = self.targets.get(&address)?.peer.as_ref()?;
         let peer = self.peers.get(id)?;
         (peer.link.is_some() || peer.hello.advertised.get() == address).then(|| id.clone())
+    }
+
+    /// Returns the peer that answers at an address, which may be this one. While that is unknown, dials the address.
+    pub(in crate::link) fn identify(&mut self, address: SocketAddr, now: Instant) -> Option<PeerId> {
+        if self.get_or_insert_target(address, now)?.is_own(now) {
+            return Some(self.own.id.clone());
+        }
+
+        let linked = self.peer_at(address).filter(|id| self.connection_to(id).is_some());
+        if linked.is_none() && self.gate != LinkGate::Closed {
+            self.keep_dialing(address, BACKOFF_MOST, now);
+            self.start_due_dials(now);
+        }
+        linked
+    }
+
+    /// Returns the addresses that are still wanted, and whose last dial got no response.
+    pub(super) fn silent_addresses(&self, now: Instant) -> Vec<SocketAddr> {
+        let is_silent = |target: &DialTarget| {
+            let is_linked = target.peer.as_ref().is_some_and(|id| self.connection_to(id).is_some());
+            target.failures > 0 && target.refusal.is_none() && target.wanted_until > now && !is_linked
+        };
+        let silent = self.targets.iter().filter(|(_, target)| is_silent(target));
+        silent.map(|(address, _)| *address).collect()
     }
 
     /// Returns the addresses that lead to a linked peer which advertises another one.

@@ -13,7 +13,7 @@
 //! passes the hello of the other peer; [`Output::Accept`] or [`Output::Reject`] is the decision;
 //! [`LinkMachine::on_connection_closed`] reports the end, whatever its cause.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys::Rng;
 
 use self::dialing::{BACKOFF_FIRST, DialTarget};
+use self::taken_ids::TakenIds;
 use super::gate::{LinkGate, TRY_AGAIN};
 use super::outbox::Outbox;
 use super::rejections::Refusals;
@@ -32,6 +33,7 @@ use crate::wire::{Hello, RejectReason};
 
 mod dialing;
 mod other_clusters;
+mod taken_ids;
 
 /// Time for which an address is dialed after a message to it.
 const DIAL_TIME_AFTER_MESSAGE: Duration = Duration::from_secs(30);
@@ -121,9 +123,10 @@ pub(super) struct LinkMachine {
     /// New connections that wait for the ping result of an older one.
     waiting: BTreeMap<ConnectionToken, NewConnection>,
     /// The peers whose links have other timeouts than those of the preset.
-    wan_peers: BTreeMap<PeerId, LinkTiming>,
+    timings: BTreeMap<PeerId, LinkTiming>,
     gate: LinkGate,
     refusals: Refusals,
+    taken_ids: TakenIds,
     counts: LinkCounts,
     outputs: VecDeque<Output>,
     last_token: u64,
@@ -150,9 +153,10 @@ impl LinkMachine {
             targets: BTreeMap::new(),
             accepted: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            wan_peers: BTreeMap::new(),
+            timings: BTreeMap::new(),
             gate: LinkGate::Open,
             refusals: Refusals::default(),
+            taken_ids: TakenIds::default(),
             counts: LinkCounts::default(),
             outputs: VecDeque::new(),
             last_token: 0,
@@ -286,7 +290,11 @@ impl LinkMachine {
             return;
         };
         let Some((old, side)) = peer.link else {
-            self.accept(newcomer, now);
+            if self.taken_ids.must_wait(&newcomer.hello, peer.since, now) {
+                self.reject(&newcomer, RejectReason::IdTaken, now);
+            } else {
+                self.accept(newcomer, now);
+            }
             return;
         };
 
@@ -364,6 +372,9 @@ impl LinkMachine {
 
     /// Counts and reports a rejection before a hello could identify the other peer.
     pub(super) fn record_refusal(&mut self, reason: RejectReason, address: SocketAddr, by_other: bool, now: Instant) {
+        if reason == RejectReason::IdTaken && by_other {
+            self.taken_ids.record_own_refusal(now);
+        }
         if !self.is_closed && reason.is_fault() && self.refusals.record(reason, address, by_other, now) {
             self.outputs.push_back(Output::Notify(LinkEvent::Refused {
                 reason,
@@ -452,8 +463,10 @@ impl LinkMachine {
 
     /// Sets the id of this cluster, and closes the links to peers of other clusters, which were accepted before the id
     /// was known.
-    pub(super) fn set_cluster_id(&mut self, cluster_id: ClusterId, now: Instant) {
-        self.own.cluster_id = Some(cluster_id);
+    pub(super) fn set_cluster_id(&mut self, cluster_id: Option<ClusterId>, now: Instant) {
+        self.own.cluster_id = cluster_id;
+        let Some(cluster_id) = cluster_id else { return };
+
         let is_foreign = |peer: &LinkedPeer| peer.hello.cluster_id.is_some_and(|other_id| other_id != cluster_id);
         let linked = self
             .peers
@@ -469,16 +482,16 @@ impl LinkMachine {
         }
     }
 
-    /// Sets the peers whose links have `timing`.
-    pub(super) fn set_wan_peers(&mut self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
-        self.wan_peers = peers.into_iter().map(|peer| (peer, timing)).collect();
+    /// Sets the peers whose links have other timeouts than those of the preset.
+    pub(super) fn set_timings(&mut self, timings: BTreeMap<PeerId, LinkTiming>) {
+        self.timings = timings;
     }
 
     // Queries of the shell.
 
     /// Returns the timeouts of a connection, at a peer whose preset has the timeouts `preset`.
     pub(super) fn timing_of(&self, token: ConnectionToken, preset: LinkTiming) -> LinkTiming {
-        let own_timing = self.accepted.get(&token).and_then(|peer| self.wan_peers.get(peer));
+        let own_timing = self.accepted.get(&token).and_then(|peer| self.timings.get(peer));
         own_timing.copied().unwrap_or(preset)
     }
 
@@ -568,6 +581,8 @@ impl LinkMachine {
         LinksSnapshot {
             peers: self.peers.iter().map(describe).collect(),
             aliases: self.aliases(),
+            silent_addresses: self.silent_addresses(now),
+            taken_ids: self.taken_ids.recent(&self.own.id, now),
             refusals: self.refusals.recent(now).collect(),
             counts: LinkCounts {
                 refusals: self.refusals.totals(),
@@ -617,6 +632,7 @@ impl LinkMachine {
         let region = hello.region.clone();
         let address = hello.advertised.get();
 
+        self.taken_ids.forget_rival(&hello);
         let was_linked = self.retire_old_connection(&id, incarnation);
 
         let peer = self.peers.entry(id.clone()).or_insert_with(|| LinkedPeer {
@@ -706,6 +722,9 @@ impl LinkMachine {
             token: newcomer.token,
             reason,
         });
+        if reason == RejectReason::IdTaken {
+            self.taken_ids.record_rival(&newcomer.hello, newcomer.remote, now);
+        }
         self.record_refusal(reason, newcomer.remote, false, now);
         self.fail_dial(newcomer, reason, now);
         self.start_due_dials(now);

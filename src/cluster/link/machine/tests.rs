@@ -288,7 +288,7 @@ fn an_invalid_hello_is_rejected_with_a_reason() {
         (hello("ams", 1), true, RejectReason::Itself),
     ] {
         let mut test = TestMachine::new("ams");
-        test.machine.set_cluster_id(ClusterId([1; 16]), test.now);
+        test.machine.set_cluster_id(Some(ClusterId([1; 16])), test.now);
         let token = test.machine.new_token();
         let remote = hello.advertised.get();
         test.machine.on_hello(
@@ -336,7 +336,7 @@ fn a_new_cluster_id_closes_the_links_to_other_clusters() {
     // A second process with the id "fra" waits for the ping of the first.
     let second_fra = accept("fra", 2, other_cluster);
     test.outputs();
-    test.machine.set_cluster_id(ClusterId([1; 16]), test.now);
+    test.machine.set_cluster_id(Some(ClusterId([1; 16])), test.now);
     let reason = RejectReason::OtherCluster;
     let closed = LinkEvent::Closed {
         peer: "waw".parse().unwrap(),

@@ -11,7 +11,7 @@
 
 mod network_state;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -99,6 +99,11 @@ impl SimulatedNetwork {
             run,
         };
         (link, inboxes)
+    }
+
+    /// Lets `alias` lead to the peer at `address` too, as a second network or a forwarded port does.
+    pub fn add_alias(&self, alias: SocketAddr, address: SocketAddr) {
+        self.shared.with_state(|state| state.add_alias(alias, address));
     }
 
     /// Sets the path in one direction.
@@ -257,7 +262,11 @@ impl Link for MemoryLink {
             .unwrap_or_else(|| LinkSubscribers::default().subscribe())
     }
 
-    fn set_cluster_id(&self, cluster_id: ClusterId) {
+    fn identify(&self, address: SocketAddr) -> Option<PeerId> {
+        self.if_running(|state| state.identify(self.address, address, sys::now()))?
+    }
+
+    fn set_cluster_id(&self, cluster_id: Option<ClusterId>) {
         self.if_running(|state| state.set_cluster_id(self.address, cluster_id, sys::now()));
     }
 
@@ -270,8 +279,8 @@ impl Link for MemoryLink {
         Box::pin(std::future::ready(cluster.flatten()))
     }
 
-    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
-        self.if_running(|state| state.set_wan_peers(self.address, peers, timing));
+    fn set_timings(&self, timings: BTreeMap<PeerId, LinkTiming>) {
+        self.if_running(|state| state.set_timings(self.address, timings));
     }
 
     fn forget(&self, peer: &PeerId) {

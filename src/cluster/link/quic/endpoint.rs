@@ -101,8 +101,8 @@ pub(super) fn quic_configs(
 
 fn transport_config(timing: LinkTiming) -> Result<TransportConfig, TrustError> {
     // A link ends by its `SilenceTimer`. The timeout of QUIC knows no pauses, so it leaves room for them.
-    let longest_idle = timing.idle.max(LinkTiming::WAN.idle);
-    let idle = IdleTimeout::try_from(longest_idle * (u32::from(PAUSES_EXCUSED_MAX) + 1))
+    let with_pauses = timing.idle.max(LinkTiming::WAN.idle) * (u32::from(PAUSES_EXCUSED_MAX) + 1);
+    let idle = IdleTimeout::try_from(with_pauses + LinkTiming::SPARSE.keep_alive)
         .map_err(|_| TrustError::Setup(format!("an idle time of {:?} is too long", timing.idle)))?;
     let requests = VarInt::from_u32(u32::try_from(QUESTIONS_PER_PEER_MAX + STREAMS_OF_THE_LINK).unwrap_or(u32::MAX));
 

@@ -27,9 +27,13 @@ pub(super) async fn keep_alive_until_silent(shared: &QuicState, token: Connectio
     loop {
         let stats = connection.stats();
         let timing = shared.lock().machine.timing_of(token, shared.timing);
-        timer.set_idle_timeout(timing.idle + slow_line_allowance(stats.path.rtt));
-
         let now = sys::now();
+        timer.set_timeouts(
+            timing.idle + slow_line_allowance(stats.path.rtt),
+            timing.keep_alive,
+            now,
+        );
+
         // Datagrams are counted before they are decrypted, and frames afterwards.
         let frames = stats.frame_rx.acks + stats.frame_rx.stream;
         if frames != frames_before {

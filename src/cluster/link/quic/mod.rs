@@ -16,7 +16,7 @@ mod state;
 mod tests;
 mod transfer;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -297,7 +297,11 @@ impl Link for QuicLink {
         self.shared.lock().subscribers.subscribe()
     }
 
-    fn set_cluster_id(&self, cluster_id: ClusterId) {
+    fn identify(&self, address: SocketAddr) -> Option<PeerId> {
+        self.shared.update(|core| core.machine.identify(address, sys::now()))
+    }
+
+    fn set_cluster_id(&self, cluster_id: Option<ClusterId>) {
         self.shared
             .update(|core| core.machine.set_cluster_id(cluster_id, sys::now()));
     }
@@ -319,8 +323,8 @@ impl Link for QuicLink {
         })
     }
 
-    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
-        self.shared.lock().machine.set_wan_peers(peers, timing);
+    fn set_timings(&self, timings: BTreeMap<PeerId, LinkTiming>) {
+        self.shared.lock().machine.set_timings(timings);
     }
 
     fn forget(&self, peer: &PeerId) {

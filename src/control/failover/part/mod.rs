@@ -323,7 +323,7 @@ impl Failover {
         let Some(leading) = &self.leading else { return };
         let facts = Facts {
             term: leading.term,
-            executors: executor_facts(&self.reports.latest, &state.members),
+            executors: executor_facts(&self.reports.latest, &state),
             locations: container_locations(&self.reports.latest),
             is_checked: view.is_settled(now.saturating_duration_since(leading.since)),
             ..common_facts

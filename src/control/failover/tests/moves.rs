@@ -167,6 +167,24 @@ fn moves_are_limited_by_hourly_count_and_cooldown() {
 }
 
 #[test]
+fn the_move_of_an_operator_does_not_delay_the_move_after_a_failure() {
+    let mut world = start_world(&json!({}));
+    world.operate(OperationAction::Move {
+        node: node("us-1"),
+        to: Some("s-3".parse().unwrap()),
+        mode: None,
+        ignores_limits: false,
+    });
+    world.until("the node is moved", |world| outcomes(world) == [PlanOutcome::Done]);
+
+    world.dead.insert(world.address("us-1"));
+    // The cooldown lasts five minutes.
+    world.run(Duration::from_secs(60));
+    assert_eq!(outcomes(&world), [PlanOutcome::Done, PlanOutcome::Done]);
+    assert_ne!(world.server("us-1").unwrap().as_str(), "s-3");
+}
+
+#[test]
 fn a_rolled_back_move_is_reported_as_rolled_back() {
     let mut world = start_world(&json!({ "driver": "vpn", "verify_timeout": "5s" }));
     let request_move = |world: &mut World| {

@@ -47,6 +47,23 @@ fn a_node_that_is_down_for_good_makes_room_for_another_one() {
 }
 
 #[test]
+fn a_dead_node_that_may_not_move_again_does_not_count_for_min_nodes() {
+    let mut catalog = catalog(&json!({ "driver": "vpn", "min_nodes": 1, "max_nodes": 3 }));
+    let third = json!({ "id": "s-3", "region": "us", "address": "192.0.2.3:80" });
+    catalog["server"].as_array_mut().unwrap().push(third);
+    let mut world = World::new(&catalog);
+    world.dead.insert(world.address("us-1"));
+    world.until("the node is moved", |world| ended_plans(world) == ["move"]);
+
+    world.dead.insert(world.address("us-1"));
+    // The cooldown lasts five minutes.
+    world.run(Duration::from_secs(60));
+    assert_eq!(ended_plans(&world), ["move", "start"]);
+    let started = world.body.managed.started.keys().next().unwrap();
+    assert!(!world.dead.contains(&world.address(started.as_str())));
+}
+
+#[test]
 fn a_node_that_is_down_stays_if_the_only_other_server_is_blacklisted() {
     let mut world = start_world_with_dead_node();
     let blacklist = CatalogChange::Blacklist {

@@ -14,10 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
+use evenkeel_core::model::{NodeId, NodeSample};
 use evenkeel_core::sys;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::db::{Db, DbError, RecordVisitor};
-use super::series::{RecordSeries, Retention};
+use super::encoding;
+use super::series::{RecordSeries, Retention, SampleInterval};
 
 mod recover;
 mod repair;
@@ -25,10 +28,11 @@ mod repair;
 mod tests;
 mod windows;
 
-use self::windows::{WindowId, WindowIndex, close_if_idle, describe_window, folder_name, parse_folder_name};
+pub(super) use self::repair::last_synced_ms;
+use self::windows::{Window, WindowId, WindowIndex, close_if_idle, describe_window, folder_name, parse_folder_name};
 
 /// The folder of this version of the format. Later versions use another folder.
-const FORM: &str = "v1";
+pub(super) const FORM: &str = "v1";
 /// Prefix of folders that are being deleted.
 const REMOVED: &str = "removed-";
 /// The number of [`HistoryStore::tidy`] calls after which an unused window is closed.
@@ -49,6 +53,30 @@ pub(super) struct HistoryRecord {
 }
 
 impl HistoryRecord {
+    /// Creates the record of an event or a speed test, under its id.
+    pub(super) fn with_id(series: RecordSeries, at_ms: u64, id: &str, value: Vec<u8>) -> Self {
+        Self {
+            series,
+            at_ms,
+            name: xxh3_64(id.as_bytes()).to_be_bytes().to_vec(),
+            value,
+        }
+    }
+
+    /// Creates the records for the samples of one interval, which are sorted by node.
+    pub(super) fn of_samples(interval: SampleInterval, samples: &[NodeSample]) -> Vec<Self> {
+        let Some(first) = samples.first() else {
+            return Vec::new();
+        };
+        let to_record = |(last, value): (NodeId, Vec<u8>)| Self {
+            series: RecordSeries::Samples(interval),
+            at_ms: first.at_ms,
+            name: last.as_str().as_bytes().to_vec(),
+            value,
+        };
+        encoding::encode_samples(samples).into_iter().map(to_record).collect()
+    }
+
     fn key(&self) -> Vec<u8> {
         key(self.at_ms, &self.name)
     }
@@ -63,6 +91,11 @@ pub(super) fn key(at_ms: u64, name: &[u8]) -> Vec<u8> {
 pub(super) fn read_key(key: &[u8]) -> Option<(u64, &[u8])> {
     let (at_ms, name) = key.split_first_chunk()?;
     Some((u64::from_be_bytes(*at_ms), name))
+}
+
+/// Returns the series of the window that has a folder with this name.
+pub(super) fn series_of_folder(name: &str) -> Option<RecordSeries> {
+    parse_folder_name(name).map(|(series, _)| series)
 }
 
 /// The windows of a peer's history.
@@ -127,13 +160,14 @@ impl HistoryStore {
 
     /// Returns the window for a record of this time. A damaged one is replaced.
     fn open_window_for(&self, series: RecordSeries, at_ms: u64) -> Result<(WindowId, Arc<Db>), DbError> {
+        let last_ms = |id, window: &Window| self.last_record_ms(id, window);
         let mut windows = self.lock_listed()?;
-        let id = windows.find_or_create_window(series, at_ms, &self.keep);
+        let id = windows.find_or_create_window(series, at_ms, &self.keep, last_ms);
         match self.open_window(&mut windows, id) {
             Err(DbError::Damaged(_)) => {}
             opened => return Ok((id, opened?)),
         }
-        let id = windows.find_or_create_window(series, at_ms, &self.keep);
+        let id = windows.find_or_create_window(series, at_ms, &self.keep, last_ms);
         match self.open_window(&mut windows, id) {
             // If even a new window is damaged, the cause is not the stored data.
             Err(DbError::Damaged(why)) => Err(DbError::Refused(why)),
@@ -231,7 +265,10 @@ impl HistoryStore {
 
         for (id, db, last_key) in unsynced {
             db.sync().inspect_err(|error| self.on_db_error(id, &db, error))?;
-            self.write_last_key(id, &last_key);
+            // Copies of the events of other peers are older than the records that the window has.
+            if self.read_last_key(id).is_none_or(|earlier| earlier < last_key) {
+                self.write_last_key(id, &last_key);
+            }
             // If a higher key was written during the sync, the window needs another sync.
             if let Some(window) = self.lock().by_id.get_mut(&id)
                 && window.unsynced.as_ref() == Some(&last_key)
@@ -246,6 +283,11 @@ impl HistoryStore {
     /// if it is too large or the disk is full. Returns the size of the history, or an error if the disk has too little
     /// free space.
     pub(super) fn tidy(&self, now_ms: u64) -> Result<HistorySize, DbError> {
+        self.tidy_beside(0, now_ms)
+    }
+
+    /// Tidies a store that shares its quota with others, which have `other_bytes` and come first.
+    pub(super) fn tidy_beside(&self, other_bytes: u64, now_ms: u64) -> Result<HistorySize, DbError> {
         let has_recoverable_windows = !self.lock_listed()?.recoverable.is_empty();
         let disk_space = self.disk_space();
         if has_recoverable_windows && disk_space.as_ref().is_ok_and(DiskSpace::is_enough) {
@@ -255,7 +297,8 @@ impl HistoryStore {
         let mut windows = self.lock();
         self.measure_and_close_idle_windows(&mut windows);
 
-        let target_bytes = self.target_bytes(disk_space.as_ref().ok().map(|space| space.disk_bytes));
+        let disk_bytes = disk_space.as_ref().ok().map(|space| space.disk_bytes);
+        let target_bytes = self.target_bytes(disk_bytes).saturating_sub(other_bytes);
         let is_disk_full = disk_space.as_ref().is_ok_and(|space| !space.is_enough());
         // On a full disk, the history gives up space until it is down to a quarter of its target size.
         let must_give_up_space = is_disk_full && windows.bytes() > target_bytes / 4;

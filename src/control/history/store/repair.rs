@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
@@ -135,18 +135,20 @@ impl HistoryStore {
         });
     }
 
+    /// Returns the last key that is known to be synced.
+    pub(super) fn read_last_key(&self, id: WindowId) -> Option<Vec<u8>> {
+        fs::read(self.window_path(id).join(LAST_SYNCED_FILE)).ok()
+    }
+
     /// Returns the time of the last record in a window.
     pub(super) fn last_record_ms(&self, id: WindowId, window: &Window) -> Option<u64> {
-        let last = window
-            .unsynced
-            .clone()
-            .or_else(|| fs::read(self.window_path(id).join(LAST_SYNCED_FILE)).ok())?;
+        let last = window.unsynced.clone().max(self.read_last_key(id))?;
         read_key(&last).map(|(at_ms, _)| at_ms)
     }
 
     /// Detects records that are missing at the end. A database whose file was truncated opens without an error.
     pub(super) fn detect_missing_records(&self, id: WindowId, db: &Db) {
-        let Ok(last) = fs::read(self.window_path(id).join(LAST_SYNCED_FILE)) else {
+        let Some(last) = self.read_last_key(id) else {
             return;
         };
         let mut last_key = None;
@@ -164,6 +166,15 @@ impl HistoryStore {
             self.write_last_key(id, &last_key);
         }
     }
+}
+
+/// Returns the time of the last synced record of all windows in a folder, without opening any.
+pub(in crate::history) fn last_synced_ms(folder: &Path) -> Option<u64> {
+    let windows = fs::read_dir(folder).ok()?.flatten();
+    let last_key = windows
+        .filter_map(|window| fs::read(window.path().join(LAST_SYNCED_FILE)).ok())
+        .max()?;
+    read_key(&last_key).map(|(at_ms, _)| at_ms)
 }
 
 /// Visits the records of `db` from the start up to the damage, and then from the end back to the damage.

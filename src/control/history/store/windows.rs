@@ -46,12 +46,22 @@ impl WindowIndex {
         self.of_series(id.0).next_back().is_some_and(|(last, _)| *last == id)
     }
 
-    /// Returns the window for a record of this time, and creates one if necessary.
-    pub(super) fn find_or_create_window(&mut self, series: RecordSeries, at_ms: u64, keep: &Retention) -> WindowId {
+    /// Returns the window for a record of this time, and creates one if necessary. `last_ms` returns the time of the
+    /// last record of a window, if it is known.
+    pub(super) fn find_or_create_window(
+        &mut self,
+        series: RecordSeries,
+        at_ms: u64,
+        keep: &Retention,
+        last_ms: impl Fn(WindowId, &Window) -> Option<u64>,
+    ) -> WindowId {
         let before = self.by_id.range((series, 0)..=(series, at_ms)).next_back();
         if let Some((&id, window)) = before {
             let is_full = self.is_last(id) && window.bytes >= keep.window_bytes_max() && id.1 != at_ms;
-            if at_ms - id.1 < keep.window_ms(series) && !is_full && !window.is_lost {
+            // A window that began among the records of another one would hide those after it.
+            let is_among_its_records = || last_ms(id, window).is_some_and(|last_ms| at_ms < last_ms);
+            let has_room = at_ms - id.1 < keep.window_ms(series) && !is_full;
+            if !window.is_lost && (has_room || is_among_its_records()) {
                 return id;
             }
         }
@@ -151,10 +161,7 @@ pub(super) fn folder_name((series, begin_ms): WindowId) -> String {
 
 pub(super) fn parse_folder_name(name: &str) -> Option<WindowId> {
     let (series, begin_ms) = name.rsplit_once('-')?;
-    let series = RecordSeries::ALL
-        .into_iter()
-        .find(|candidate| candidate.name() == series)?;
-    Some((series, begin_ms.parse().ok()?))
+    Some((RecordSeries::from_name(series)?, begin_ms.parse().ok()?))
 }
 
 pub(super) fn describe_window((series, begin_ms): WindowId) -> String {

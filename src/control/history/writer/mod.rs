@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use evenkeel_core::model::bounds::HISTORY_HELD_BYTES_MAX;
 use evenkeel_core::model::{Event, EventKind, NodeSample, PeerId, SpeedTestResult};
 use evenkeel_core::telemetry::events::EventLog;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::db::DbError;
 use super::metrics::{HistoryCounters, State};
@@ -53,6 +52,8 @@ pub(super) struct HistoryWriter {
     made_until: [Option<u64>; 2],
     tidy_at: Option<Instant>,
     event_count: u64,
+    /// The time of the oldest event since the last call of [`Self::take_oldest_new_event_ms`].
+    oldest_new_event_ms: Option<u64>,
 }
 
 /// The state while writes fail.
@@ -88,20 +89,14 @@ impl HistoryWriter {
             made_until: [None; 2],
             tidy_at: None,
             event_count: 0,
+            oldest_new_event_ms: None,
         }
     }
 
     /// Stores samples of one interval, sorted by node.
     pub(super) fn store_samples(&mut self, interval: SampleInterval, samples: &[NodeSample]) {
-        let Some(first) = samples.first() else { return };
-        for (last, value) in encoding::encode_samples(samples) {
-            let name = last.as_str().as_bytes().to_vec();
-            self.enqueue(HistoryRecord {
-                series: RecordSeries::Samples(interval),
-                at_ms: first.at_ms,
-                name,
-                value,
-            });
+        for record in HistoryRecord::of_samples(interval, samples) {
+            self.enqueue(record);
         }
     }
 
@@ -115,12 +110,7 @@ impl HistoryWriter {
 
     /// Stores a record that is not a sample, under its own id.
     fn store_record(&mut self, series: RecordSeries, at_ms: u64, id: &str, value: Vec<u8>) {
-        self.enqueue(HistoryRecord {
-            series,
-            at_ms,
-            name: xxh3_64(id.as_bytes()).to_be_bytes().to_vec(),
-            value,
-        });
+        self.enqueue(HistoryRecord::with_id(series, at_ms, id, value));
     }
 
     /// Writes the waiting records, removes expired ones and computes coarser samples.
@@ -184,7 +174,18 @@ impl HistoryWriter {
             // With the time of a clock that is far ahead, no query would find the event.
             let at_ms = event.at_ms.min(now_ms + 3_600_000);
             self.store_record(RecordSeries::Events, at_ms, &event.id, value);
+
+            // The others record the shutdown themselves, and would only find that they cannot copy it any more.
+            let is_own_stop = matches!(&event.happened, EventKind::PeerStopped(peer) if peer.member == self.own);
+            if !is_own_stop {
+                self.oldest_new_event_ms = Some(self.oldest_new_event_ms.map_or(at_ms, |oldest| oldest.min(at_ms)));
+            }
         }
+    }
+
+    /// Returns the time of the oldest event that has arrived since the last call.
+    pub(super) fn take_oldest_new_event_ms(&mut self) -> Option<u64> {
+        self.oldest_new_event_ms.take()
     }
 
     fn enqueue(&mut self, record: HistoryRecord) {

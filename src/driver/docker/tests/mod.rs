@@ -50,6 +50,7 @@ pub(super) fn server(id: &str, address: &str, labels: &[(&str, &str)]) -> Effect
 /// Returns a peer whose cluster has an id of these bytes.
 pub(super) fn owner(peer: &str, cluster: u8) -> ContainerOwner {
     ContainerOwner {
+        former_clusters: Arc::new(Vec::new),
         peer: peer.parse().unwrap(),
         folder: format!("8:1:/var/lib/evenkeel/{peer}"),
         cluster: Arc::new(move || Some(ClusterId([cluster; 16]))),

@@ -47,6 +47,8 @@ pub(super) struct NetworkState {
     paths: BTreeMap<(SocketAddr, SocketAddr), NetworkPath>,
     usual_path: NetworkPath,
     cuts: BTreeSet<(SocketAddr, SocketAddr)>,
+    /// Further addresses of peers, each with the address that its peer advertises.
+    aliases: BTreeMap<SocketAddr, SocketAddr>,
     queue: BTreeMap<(Instant, SequenceNumber), NetworkEvent>,
     requests: Vec<UnansweredRequest>,
     last_number: SequenceNumber,
@@ -126,6 +128,7 @@ impl NetworkState {
             paths: BTreeMap::new(),
             usual_path: NetworkPath::default(),
             cuts: BTreeSet::new(),
+            aliases: BTreeMap::new(),
             queue: BTreeMap::new(),
             requests: Vec::new(),
             last_number: 0,
@@ -169,6 +172,10 @@ impl NetworkState {
         };
         self.peers.insert(address, process);
         (run, inboxes)
+    }
+
+    pub(super) fn add_alias(&mut self, alias: SocketAddr, address: SocketAddr) {
+        self.aliases.insert(alias, address);
     }
 
     pub(super) fn set_path(&mut self, from: SocketAddr, to: SocketAddr, path: NetworkPath) {
@@ -290,7 +297,13 @@ impl NetworkState {
         )
     }
 
-    pub(super) fn set_cluster_id(&mut self, address: SocketAddr, cluster_id: ClusterId, now: Instant) {
+    pub(super) fn identify(&mut self, from: SocketAddr, address: SocketAddr, now: Instant) -> Option<PeerId> {
+        let peer = self.with_machine(from, |machine| machine.identify(address, now))?;
+        self.execute_outputs(from, now);
+        peer
+    }
+
+    pub(super) fn set_cluster_id(&mut self, address: SocketAddr, cluster_id: Option<ClusterId>, now: Instant) {
         self.with_machine(address, |machine| machine.set_cluster_id(cluster_id, now));
         self.execute_outputs(address, now);
     }
@@ -312,8 +325,8 @@ impl NetworkState {
         }
     }
 
-    pub(super) fn set_wan_peers(&mut self, address: SocketAddr, peers: BTreeSet<PeerId>, timing: LinkTiming) {
-        self.with_machine(address, |machine| machine.set_wan_peers(peers, timing));
+    pub(super) fn set_timings(&mut self, address: SocketAddr, timings: BTreeMap<PeerId, LinkTiming>) {
+        self.with_machine(address, |machine| machine.set_timings(timings));
     }
 
     pub(super) fn forget(&mut self, address: SocketAddr, peer: &PeerId, now: Instant) {
@@ -450,10 +463,10 @@ impl NetworkState {
         let Some(process) = self.running_peer_at(end) else {
             return;
         };
-        let idle = process.machine.timing_of(token, process.timing).idle;
+        let LinkTiming { idle, keep_alive } = process.machine.timing_of(token, process.timing);
         let Some(state) = self.end_state_mut(end) else { return };
 
-        state.silence.set_idle_timeout(idle);
+        state.silence.set_timeouts(idle, keep_alive, now);
         match state.silence.look(state.packets, now) {
             Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
             // The start of a connection has its own timeout.

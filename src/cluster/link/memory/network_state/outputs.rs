@@ -44,7 +44,10 @@ impl NetworkState {
     /// Executes one output of the link machine of the peer at `address`.
     fn execute_output(&mut self, address: SocketAddr, output: Output, now: Instant) {
         match output {
-            Output::Dial { token, address: there } => self.dial(address, token, there, now),
+            Output::Dial { token, address: dialed } => {
+                let there = self.aliases.get(&dialed).copied().unwrap_or(dialed);
+                self.dial(address, token, there, now);
+            }
             Output::Ping { old, newcomer } => self.send_ping(address, old, newcomer, now),
             Output::Accept { token } => self.accept_connection(address, token, now),
             Output::Reject { token, reason } => self.reject_connection(address, token, reason, now),

@@ -1,7 +1,9 @@
 //! The files of an elector: its ballot, and the values that the ballot names, each in a file that is named after its
-//! hash.
+//! hash. `origin.rs` has the files by which a peer notices a copied data folder.
 //!
 //! Every call blocks while the disk is busy, so none is made on a thread that runs timers.
+
+mod origin;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,6 +17,9 @@ use evenkeel_core::sys::{self, DurableError, DurableFile};
 
 use crate::election::ballot::{BALLOT_FILE_BYTES_MAX, Ballot};
 use crate::election::completed_writes::ClusterValue;
+use crate::election::folder_origin::FolderOrigin;
+
+pub(super) use self::origin::RememberedMarks;
 
 const BALLOT: &str = "ballot";
 /// Name for a ballot that could not be read. Only the last one is kept.
@@ -40,6 +45,8 @@ pub struct ElectionStore {
     pins: Mutex<BTreeMap<ValueHash, Weak<()>>>,
     /// The values of a peer without a data folder, which has no ballot to read either.
     in_memory: Option<Mutex<BTreeMap<ValueHash, Vec<u8>>>>,
+    /// The origin to write with the first catalog of the cluster, while the ballot on disk is disowned.
+    next_origin: Mutex<Option<FolderOrigin>>,
 }
 
 /// Keeps a value on disk that no ballot names yet, until all clones of the pin are dropped.
@@ -71,6 +78,7 @@ impl ElectionStore {
             protected_values: Mutex::default(),
             pins: Mutex::default(),
             in_memory: None,
+            next_origin: Mutex::default(),
         }
     }
 
@@ -229,10 +237,19 @@ impl ElectionStore {
         self.check_writable()?;
         let bytes = ballot.encode().map_err(|error| error.to_string())?;
         if self.is_in_memory() {
-            Ok(())
-        } else {
-            self.ballot.replace(&bytes).map_err(|error| error.to_string())
+            return Ok(());
         }
+
+        let mut next_origin = sys::lock(&self.next_origin);
+        let Some(origin) = &*next_origin else {
+            return self.ballot.replace(&bytes).map_err(|error| error.to_string());
+        };
+        // A lost ballot without a value promises nothing, so the disowned files can stay until the catalog arrives.
+        if ballot.values().next().is_some() {
+            self.replace_disowned_ballot(&bytes, origin)?;
+            *next_origin = None;
+        }
+        Ok(())
     }
 
     /// Writes a value. It is on disk when this returns, and stays there while the pin exists.
