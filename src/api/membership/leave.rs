@@ -89,7 +89,7 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         args.machine.prepare_next_start(next_start).await?;
         let text = format!(
             "{id} is retired. Stop it now: its cluster comes from flags or variables, such as --seeds. If you start it \
-             without them, it runs alone, and {consequence}.\n"
+             without them, it runs alone, and {consequence}. With them it joins again, so delete its key file.\n"
         );
         let json = json!({ "id": id, "changed": true, "must_stop": true, "warnings": warnings });
         return request.print(&json, &(text + &format_warnings(&warnings)));

@@ -63,11 +63,15 @@ fn check_rename(machine: &MachineResponse, id: &PeerId) -> Result<(), CliError> 
     }
 
     // The vote of a copy is that of the original, which stays.
-    let is_alone = electors.len() <= 1 && machine.others.is_empty();
-    if is_elector(&machine.id) && !machine.setup.is_id_taken && !is_alone {
+    if machine.has_cluster && is_elector(&machine.id) && !machine.setup.is_id_taken {
+        let hint = if electors.len() <= 1 && machine.others.is_empty() {
+            "Run `sudo evenkeel leave` first. The last peer of a cluster keeps its data.".to_owned()
+        } else {
+            format!("Run `evenkeel retire {}` first.", machine.id)
+        };
         return Err(CliError::new(
             format_args!("{} is an elector, and its vote would be lost", machine.id),
-            format_args!("Run `evenkeel retire {}` first.", machine.id),
+            hint,
         ));
     }
     Ok(())

@@ -63,6 +63,8 @@ pub enum Event {
     Forget(PeerId),
     /// This peer should resign, because it could not write a value.
     Resign,
+    /// Other peers refuse this one because another process has its id, or they no longer do. Meanwhile it does not lead.
+    IdTaken(bool),
     /// The peer is about to shut down: it resigns and does not campaign again.
     Stop,
 }

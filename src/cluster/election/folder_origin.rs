@@ -65,6 +65,8 @@ pub(super) enum BallotClaim {
     Own,
     /// It takes the place of a lone peer, in a cluster with a new id. The original may still run under the old one.
     Renamed(PeerId),
+    /// It has left a cluster of one other elector, and goes on with that catalog in a cluster with a new id.
+    Left,
     Disowned(DisownReason),
     /// It runs without a cluster on the ballot of another peer, which decides nothing until it gets one.
     Foreign,
@@ -88,6 +90,7 @@ impl FolderOrigin {
 
         if user.is_standalone {
             return match only_elector {
+                Some(elector) if *elector != user.id && self.peer.as_ref() == Some(&user.id) => BallotClaim::Left,
                 Some(elector) if *elector != user.id || self.disowned.is_some() => {
                     BallotClaim::Renamed(elector.clone())
                 }
@@ -96,9 +99,11 @@ impl FolderOrigin {
             };
         }
 
+        // After a crash during the renaming, the ballot has the new id already.
+        let was_alone = |peer: &PeerId| is_unlinked && [Some(peer), Some(&user.id)].contains(&only_elector);
         match (&self.disowned, other_peer) {
             (Some(reason), _) => BallotClaim::Disowned(reason.clone()),
-            (None, Some(peer)) if is_unlinked && only_elector == Some(peer) => BallotClaim::Renamed(peer.clone()),
+            (None, Some(peer)) if was_alone(peer) => BallotClaim::Renamed(peer.clone()),
             (None, Some(peer)) if has_value => BallotClaim::Disowned(DisownReason::OtherPeer(peer.clone())),
             (None, _) => BallotClaim::Own,
         }
@@ -119,6 +124,7 @@ impl FolderOrigin {
         match ballot.memory {
             BallotMemory::Lost => self.lineage.begin_again(remembered_run, now_ms),
             BallotMemory::Whole => {
+                self.lineage.add_unrecorded_runs();
                 // Only the ballot shows where the last run has ended.
                 self.lineage.advance(ballot.term, ballot.committed_revision());
                 self.lineage.begin_run(now_ms);
@@ -180,6 +186,38 @@ mod tests {
         assert_eq!(claim("b", false, &lone_ballot(), true), BallotClaim::Renamed(id("a")));
         assert_eq!(claim("b", true, &lone_ballot(), false), BallotClaim::Renamed(id("a")));
         assert_eq!(claim("a", true, &lone_ballot(), false), BallotClaim::Own);
+    }
+
+    #[test]
+    fn an_interrupted_renaming_goes_on_and_a_peer_that_has_left_is_no_copy() {
+        let origin = FolderOrigin {
+            peer: Some(id("b")),
+            ..FolderOrigin::default()
+        };
+        let claim = |user: &str, is_standalone| {
+            let user = FolderUser {
+                id: id(user),
+                is_standalone,
+            };
+            origin.claim(&user, &lone_ballot(), true)
+        };
+
+        assert_eq!(claim("a", false), BallotClaim::Renamed(id("b")));
+        assert_eq!(claim("b", true), BallotClaim::Left);
+    }
+
+    #[test]
+    fn a_snapshot_from_before_the_upgrade_lacks_the_runs_since_then() {
+        let start_at = |now_ms| {
+            let mut origin = FolderOrigin::default();
+            origin.begin_run(&id("a"), &full_ballot(), now_ms);
+            origin.lineage
+        };
+        let upgraded = start_at(1_000);
+        let remembered = upgraded.last().unwrap();
+
+        assert!(upgraded.includes(remembered));
+        assert!(!start_at(2_000).includes(remembered));
     }
 
     #[test]

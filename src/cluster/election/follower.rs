@@ -373,7 +373,8 @@ impl Election {
             .latest
             .electors()
             .is_some_and(|electors| electors.contains(&self.settings.own));
-        is_elector && self.memory() == BallotMemory::Whole && !self.stopping && self.ballots.retry_at.is_none()
+        let stands_back = self.stopping || self.is_id_taken;
+        is_elector && self.memory() == BallotMemory::Whole && !stands_back && self.ballots.retry_at.is_none()
     }
 
     pub(super) fn vote_for_itself(&mut self, term: Term) {

@@ -51,6 +51,8 @@ pub struct Election {
     /// value may have megabytes, and a full disk often stays full for long.
     unwritten: Option<(u32, Instant)>,
     pub(super) stopping: bool,
+    /// True while other peers refuse this one, because another process has its id.
+    pub(super) is_id_taken: bool,
     /// True if this peer cannot keep a ballot, so that it never recovers one: it only follows.
     pub(super) never_votes: bool,
     /// Number of pauses that were excused since this peer heard its leader, or a quorum of its followers.
@@ -124,6 +126,7 @@ impl Election {
             fetch_paused: false,
             unwritten: None,
             stopping: false,
+            is_id_taken: false,
             never_votes: false,
             pauses: 0,
             strangers: BTreeMap::new(),
@@ -169,6 +172,12 @@ impl Election {
             Event::Change(change) => self.change_electors(change, now),
             Event::Forget(peer) => self.forget_elector(&peer, now),
             Event::Resign => self.resign(now, rng),
+            Event::IdTaken(is_taken) => {
+                self.is_id_taken = is_taken;
+                if is_taken {
+                    self.resign(now, rng);
+                }
+            }
             Event::Stop => {
                 self.stopping = true;
                 self.resign(now, rng);

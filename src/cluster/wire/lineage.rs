@@ -46,6 +46,14 @@ impl Lineage {
         before != *last
     }
 
+    /// Adds a mark for the runs before the first recorded one, such as those of version 0.3. Otherwise a snapshot of that
+    /// time would look like a new disk, which has forgotten all runs.
+    pub fn add_unrecorded_runs(&mut self) {
+        if self.0.is_empty() {
+            self.begin_run(0);
+        }
+    }
+
     /// Adds a run, which begins where the last one has ended.
     pub fn begin_run(&mut self, now_ms: u64) {
         let last = self.last();

@@ -2,7 +2,7 @@
 //!
 //! No term of a cluster may have two leaders, and no confirmed change may be lost. Links are cut at any time. But a
 //! disk goes back in time only in a settled cluster: a restored peer cannot tell that it is one unless a peer that it
-//! reaches has heard of its later state.
+//! reaches has heard of its later state. For the same reason, a clone with the id of its original reaches all peers.
 
 mod run;
 mod seed_lists;
@@ -169,6 +169,7 @@ fn start_clone(
         run.peers.setup.borrowed_ids.insert(spare, original);
         run.peers.start(spare);
         run.cut_some_links();
+        run.heal_links_of(spare);
         run.pass((500, 2_500))?;
         run.peers.setup.borrowed_ids.remove(&spare);
     }

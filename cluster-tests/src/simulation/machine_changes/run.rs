@@ -88,8 +88,15 @@ impl<'t> Run<'t> {
     }
 
     pub(super) fn heal(&mut self) {
-        for one in 0..self.peers.count() {
-            (0..self.peers.count()).for_each(|other| self.peers.set_cut(one, other, false));
+        for peer in 0..self.peers.count() {
+            self.heal_links_of(peer);
+        }
+    }
+
+    pub(super) fn heal_links_of(&mut self, peer: usize) {
+        for other in 0..self.peers.count() {
+            self.peers.set_cut(peer, other, false);
+            self.peers.set_cut(other, peer, false);
         }
     }
 

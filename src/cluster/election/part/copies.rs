@@ -5,6 +5,7 @@
 //! that knows better. An elector also announces each new term and revision, so that the others remember them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::PEERS_MAX;
@@ -156,6 +157,10 @@ impl Elector {
 
     /// Sends the lineage to a peer, unless its response to the last one may still be on its way.
     pub(super) fn announce_lineage(&mut self, to: PeerId, now: Instant) {
+        // A peer that remembers the run of a clone would take the original for an old copy.
+        if self.machine.is_id_taken {
+            return;
+        }
         if let Some(LinkCheck::Pending { announced_at, .. }) = self.copies.links.get_mut(&to) {
             if announced_at.is_some_and(|at| now < at + REPEAT_AFTER) {
                 return;
@@ -196,7 +201,7 @@ impl Elector {
         if self.copies.next_deadline().is_some_and(|at| at <= step.now) {
             self.copies.save_at = None;
             self.copies.is_saving = true;
-            let store = self.store.clone();
+            let store = Arc::clone(&self.store);
             let marks = self.copies.remembered.clone();
             step.write(move || {
                 // The next write of the ballot reports a disk that fails.
@@ -300,7 +305,7 @@ impl Elector {
             return None;
         }
         if disowning.write_at.take_if(|at| *at <= step.now).is_some() {
-            let store = self.store.clone();
+            let store = Arc::clone(&self.store);
             let reason = disowning.reason.clone();
             step.write(move || ElectorEvent::Disowned(store.disown(reason)));
         }
@@ -323,7 +328,7 @@ impl Elector {
 /// Records an event if the peer does not simply go on with its data folder.
 pub(super) fn report_claim(context: &PeerContext, claim: &BallotClaim) {
     let why = match claim {
-        BallotClaim::Own | BallotClaim::Foreign => return,
+        BallotClaim::Own | BallotClaim::Left | BallotClaim::Foreign => return,
         BallotClaim::Disowned(DisownReason::Unused) => {
             tracing::info!("This peer has run alone and was never used, so it joins the cluster that has dialed it");
             return;

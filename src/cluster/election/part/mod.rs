@@ -255,6 +255,11 @@ impl Part for Elector {
             self.start_read(entry, step);
         }
 
+        let is_id_taken = step.state.own_id_conflict().is_some();
+        if is_id_taken != self.machine.is_id_taken {
+            self.handle_event(Event::IdTaken(is_id_taken), step);
+        }
+
         // A copy belongs to a cluster, and must not found another one while it waits.
         let may_found = self.origin.disowned.is_none();
         if may_found && (is_first_step || self.founders != step.state.founders) {
@@ -380,6 +385,8 @@ impl Elector {
                 // Until the data folder is marked as linked, the next start may empty it, so no other peer may learn of
                 // its values. Dropping the message is safe, because the machine repeats lost messages.
                 Output::Send { .. } if self.is_unlinked && self.machine.committed().is_some() => {}
+                // Two processes with one id could each form a majority, with the peers that are linked to it.
+                Output::Send { .. } if self.machine.is_id_taken => {}
                 Output::Send { to, .. } if !self.is_checked_by(&to) => self.announce_lineage(to, step.now),
                 Output::Send { to, message } => self.send(to, message.encode()),
                 Output::Fetch { value, from } => self.start_fetch(value, from, step),

@@ -48,7 +48,7 @@ impl ElectionStore {
 
         match &claim {
             BallotClaim::Own => self.begin_run(&mut origin, &user.id, ballot),
-            BallotClaim::Renamed(_) => {
+            BallotClaim::Renamed(_) | BallotClaim::Left => {
                 origin.rename(ballot, &user.id, new_cluster);
                 // In this order, the next start repeats what a crash has interrupted, and no former id is lost.
                 if self

@@ -414,7 +414,10 @@ impl Gossip {
     }
 
     fn publish_obstacles(&mut self, links: &LinksSnapshot, now: Instant) {
-        if now < self.obstacles_at {
+        // The election has to learn this before its timeout.
+        let is_own_id_taken = links.taken_ids.iter().any(|taken| taken.rival.is_none());
+        let is_urgent = is_own_id_taken != self.context.state.load().own_id_conflict().is_some();
+        if now < self.obstacles_at && !is_urgent {
             return;
         }
         self.obstacles_at = now + OBSTACLES_INTERVAL;

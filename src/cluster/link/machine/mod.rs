@@ -13,6 +13,7 @@
 //! passes the hello of the other peer; [`Output::Accept`] or [`Output::Reject`] is the decision;
 //! [`LinkMachine::on_connection_closed`] reports the end, whatever its cause.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -373,7 +374,7 @@ impl LinkMachine {
     /// Counts and reports a rejection before a hello could identify the other peer.
     pub(super) fn record_refusal(&mut self, reason: RejectReason, address: SocketAddr, by_other: bool, now: Instant) {
         if reason == RejectReason::IdTaken && by_other {
-            self.taken_ids.record_own_refusal(now);
+            self.taken_ids.record_own_refusal(address, now);
         }
         if !self.is_closed && reason.is_fault() && self.refusals.record(reason, address, by_other, now) {
             self.outputs.push_back(Output::Notify(LinkEvent::Refused {
@@ -608,11 +609,11 @@ impl LinkMachine {
         }
 
         if hello.id == self.own.id {
-            let is_this_process = hello.incarnation == self.own.incarnation;
-            return Err(if is_this_process {
-                RejectReason::Itself
-            } else {
-                RejectReason::IdTaken
+            return Err(match hello.incarnation.cmp(&self.own.incarnation) {
+                Ordering::Equal => RejectReason::Itself,
+                Ordering::Greater => RejectReason::IdTaken,
+                // This process is probably the clone, and must not make the original stand back.
+                Ordering::Less => RejectReason::Duplicate,
             });
         }
 
@@ -626,13 +627,13 @@ impl LinkMachine {
     }
 
     fn accept(&mut self, newcomer: NewConnection, now: Instant) {
+        self.taken_ids.record_link(&newcomer.hello, newcomer.remote);
         let NewConnection { token, side, hello, .. } = newcomer;
         let id = hello.id.clone();
         let incarnation = hello.incarnation;
         let region = hello.region.clone();
         let address = hello.advertised.get();
 
-        self.taken_ids.forget_rival(&hello);
         let was_linked = self.retire_old_connection(&id, incarnation);
 
         let peer = self.peers.entry(id.clone()).or_insert_with(|| LinkedPeer {

@@ -20,8 +20,8 @@ const REPORTED_FOR: Duration = Duration::from_secs(10);
 pub(super) struct TakenIds {
     /// The last rival of each peer that this peer has refused.
     rivals: BTreeMap<PeerId, Rival>,
-    /// The last time that another peer has refused this one as a rival.
-    refused_at: Option<Instant>,
+    /// The addresses of the peers that refuse this one as a rival, each with the last time.
+    refused_by: BTreeMap<SocketAddr, Instant>,
 }
 
 #[derive(Debug)]
@@ -44,15 +44,20 @@ impl TakenIds {
         }
     }
 
-    /// Ends the conflict if the sender of an accepted hello was the rival.
-    pub(super) fn forget_rival(&mut self, hello: &Hello) {
+    /// Ends the conflicts that a new link settles: its peer was a rival, or has refused this peer as one.
+    pub(super) fn record_link(&mut self, hello: &Hello, address: SocketAddr) {
+        self.refused_by.remove(&address);
+        self.refused_by.remove(&hello.advertised.get());
         if self.is_rival(hello) {
             self.rivals.remove(&hello.id);
         }
     }
 
-    pub(super) fn record_own_refusal(&mut self, now: Instant) {
-        self.refused_at = Some(now);
+    pub(super) fn record_own_refusal(&mut self, by: SocketAddr, now: Instant) {
+        self.refused_by.retain(|_, at| now < *at + REPORTED_FOR);
+        if self.refused_by.len() < PEERS_MAX {
+            self.refused_by.insert(by, now);
+        }
     }
 
     /// Returns true if a hello is that of a rival, and the peer with its id may only be restarting.
@@ -69,7 +74,7 @@ impl TakenIds {
     pub(super) fn recent(&self, own: &PeerId, now: Instant) -> Vec<TakenId> {
         let is_recent = |at: Instant| now < at + REPORTED_FOR;
         let mut taken = Vec::new();
-        if self.refused_at.is_some_and(is_recent) {
+        if self.refused_by.values().copied().any(is_recent) {
             taken.push(TakenId {
                 id: own.clone(),
                 rival: None,

@@ -286,6 +286,7 @@ fn an_invalid_hello_is_rejected_with_a_reason() {
         ),
         (hello("ams", 2), true, RejectReason::IdTaken),
         (hello("ams", 1), true, RejectReason::Itself),
+        (hello("ams", 0), true, RejectReason::Duplicate),
     ] {
         let mut test = TestMachine::new("ams");
         test.machine.set_cluster_id(Some(ClusterId([1; 16])), test.now);
