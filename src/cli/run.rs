@@ -33,8 +33,8 @@ Examples:
     --cluster-listen 10.0.0.1:7940 --seeds 10.0.0.1:7940,10.0.0.2:7940,10.0.0.3:7940
   evenkeel run --listen 0.0.0.0:8000 --data-dir data --key-file cluster.key \\
     --cluster-listen 0.0.0.0:7940 --seeds 10.0.0.1:7940        # the same on every machine
-  evenkeel run --listen 0.0.0.0:8000 --data-dir data --key-file cluster.key --region eu --preset wan \\
-    --cluster-listen 0.0.0.0:7940 --seeds 10.0.0.1,10.1.0.1,10.2.0.1
+  evenkeel run --listen 0.0.0.0:8000 --data-dir data --key-file cluster.key \\
+    --region eu --preset wan --cluster-listen 0.0.0.0:7940 --seeds 10.0.0.1,10.1.0.1,10.2.0.1
   REGIONAL_ENDPOINTS=us:https://us.example.com evenkeel run    # without a file";
 
 /// Runs `evenkeel run`.

@@ -1,7 +1,7 @@
 //! The default of `cluster.advertise`: the address of this machine in the network of its seeds.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use evenkeel_cluster::gossip::Seed;
@@ -58,7 +58,7 @@ fn sources_towards(family: IpAddr, seeds: &[Seed]) -> Vec<IpAddr> {
 fn resolve(seeds: &[Seed]) -> Vec<SocketAddr> {
     let mut lookups = Vec::new();
     for seed in seeds.iter().cloned() {
-        let (sender, lookup) = channel();
+        let (sender, lookup) = sync_channel(1);
         lookups.push(lookup);
         match seed {
             Seed::Address(address) => drop(sender.send(vec![address])),

@@ -283,12 +283,15 @@ const ADVERTISED: Text<(IpAddr, Option<u16>)> = Text::new(
 );
 
 const SEED: Text<Seed> = Text::new(
-    "addresses or host names, each with a port: \"10.0.0.1:7940\", \"peers.internal:7940\"",
+    "addresses or host names, with a port unless it is 7940: \"10.0.0.1\", \"peers.internal:7941\"",
     parse_seed,
-    |seed| quote(seed),
+    quote,
 );
 
 fn parse_seed(text: &str) -> Result<Seed, ValueError> {
+    if is_host_name(text) {
+        return parse_seed(&format!("{text}:{PORT}"));
+    }
     if let Ok(address) = text.parse::<SocketAddr>() {
         return match AdvertisedAddress::new(address) {
             Some(_) => Ok(Seed::Address(address)),
@@ -300,7 +303,8 @@ fn parse_seed(text: &str) -> Result<Seed, ValueError> {
     let why = match text.rsplit_once(':').map(|(name, port)| (name, port.parse::<u16>())) {
         Some((name, _)) if !is_host_name(name) => "is neither an address nor a host name",
         Some((name, Ok(port @ 1..))) => return Ok(Seed::Name(name.to_owned(), port)),
-        _ => "has no port from 1 to 65535",
+        Some(_) => "has no port from 1 to 65535",
+        None => "is neither an address nor a host name",
     };
     Err(ValueError::new(format!("\"{}\" {why}", shorten(text))).with_hint(hint))
 }

@@ -103,7 +103,7 @@ fn every_key_is_applied() {
         listen = "0.0.0.0:7940"
         advertise = "10.0.0.1:7940"
         preset = "wan"
-        seeds = ["10.0.0.1:7940", "[fd00::1]:7940", "peers.internal:7941"]
+        seeds = ["10.0.0.1", "[fd00::1]:7940", "peers.internal:7941", "lb-2"]
         key_file = {file:?}
         "#
     );
@@ -118,6 +118,7 @@ fn every_key_is_applied() {
         Seed::Address("10.0.0.1:7940".parse().unwrap()),
         Seed::Address("[fd00::1]:7940".parse().unwrap()),
         Seed::Name("peers.internal".into(), 7_941),
+        Seed::Name("lb-2".into(), 7_940),
     ];
     assert_eq!(cluster.seeds, seeds);
     let TrustSource::Keys(ring) = &cluster.trust else {
@@ -181,9 +182,8 @@ advertise = "10.0.0.1""#,
 #[test]
 fn invalid_seeds_are_rejected_with_the_reason() {
     for (seed, reason) in [
-        ("10.0.0.1", "has no port"),
         ("fd00::1", "neither an address nor a host name"),
-        ("peers.internal", "has no port"),
+        ("pe ers", "neither an address nor a host name"),
         ("peers.internal:0", "has no port from 1 to 65535"),
         ("peers.internal:99999", "has no port from 1 to 65535"),
         ("0.0.0.0:7940", "peers cannot connect to"),

@@ -123,7 +123,7 @@ async fn errors_of_the_start_say_what_to_do() {
         (builder("seed", &[&seed]), "give each its own `peer.id`"),
         (Peer::builder("other").listen("0.0.0.0:0"), "`.key_file(path)`"),
         (Peer::builder("other").seeds([address_of(&seed)]), "`.listen("),
-        (builder("other", &[]).seeds(["10.0.0.1"]), "has no port"),
+        (builder("other", &[]).seeds(["10.0.0.1:http"]), "has no port"),
         (Peer::builder("Not an id"), "Peer::builder: peer.id"),
         (
             Peer::builder("other").settings("[peer]\nregoin = \"eu\""),
