@@ -80,7 +80,13 @@ pub(super) fn describe_later_revisions(
 
     // A later revision with the same content has undone all that came between the two.
     let is_same = |entry: &CatalogHistoryEntry| entry.etag == restored.etag && entry.text == restored.text;
-    let later = history_of(applied).iter().rev().take_while(|entry| !is_same(entry));
+    let steps = history_of(applied)
+        .windows(2)
+        .rev()
+        .take_while(|step| !is_same(&step[1]));
+    // A rollback leaves alone what is no part of the settings, such as electors and drains.
+    let changes_settings = |step: &&[CatalogHistoryEntry]| step[0].etag != step[1].etag || step[0].text != step[1].text;
+    let later = steps.filter(changes_settings).map(|step| &step[1]);
 
     let mut revisions_by_author: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in later.filter(|entry| !author.has_made(entry)) {

@@ -55,12 +55,12 @@ pub(crate) fn format_ms(ms: u64) -> String {
     format_duration(Duration::from_millis(ms))
 }
 
-/// Formats the list of peers that did not respond to a request; empty if all did.
+/// Formats the list of peers that did not respond to a request, or whose history is lost; empty if there are none.
 pub(crate) fn missing_peers_text(peers: &[PeerId]) -> String {
     if peers.is_empty() {
         String::new()
     } else {
-        format!("\nIncomplete: no response from {}\n", join_values(peers))
+        format!("\nIncomplete: no data from {}\n", join_values(peers))
     }
 }
 

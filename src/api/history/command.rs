@@ -98,6 +98,6 @@ mod tests {
             text.contains("web-1") && text.contains("5 min") && text.contains(" -"),
             "{text}"
         );
-        assert!(text.ends_with("Incomplete: no response from waw-1\n"), "{text}");
+        assert!(text.ends_with("Incomplete: no data from waw-1\n"), "{text}");
     }
 }

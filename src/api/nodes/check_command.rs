@@ -92,7 +92,7 @@ mod tests {
             "ams-1 http 10.0.0.1:80 up - 0.4 ms - 1.4 ms ok 200 in 1.8 ms"
         );
         assert!(
-            text.contains("2 checks were skipped") && text.ends_with("Incomplete: no response from fra-1\n"),
+            text.contains("2 checks were skipped") && text.ends_with("Incomplete: no data from fra-1\n"),
             "{text}"
         );
     }

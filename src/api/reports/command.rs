@@ -61,6 +61,6 @@ mod tests {
             text.contains("No forecast for requests per second: it needs 12"),
             "{text}"
         );
-        assert!(text.ends_with("Incomplete: no response from waw-1\n"), "{text}");
+        assert!(text.ends_with("Incomplete: no data from waw-1\n"), "{text}");
     }
 }

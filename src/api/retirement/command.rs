@@ -73,14 +73,15 @@ pub(crate) async fn retire(args: &RetireArgs) -> Result<(), CliError> {
 
     let outcome = retiring.carry_out().await?;
     let next = if outcome.running {
-        "It serves its clients until you stop it: take it out of your DNS records, and switch the machine off."
+        "It serves its clients until you stop it: take it out of your DNS records and seeds, and switch it off."
     } else {
-        "Take it out of your DNS records."
+        "Take it out of your DNS records and seeds."
     };
-    let text = format!(
-        "{peer} is retired. {next}\n{}",
-        format_warnings(&list_warnings(&outcome))
-    );
+    let shown = if is_done { Vec::new() } else { list_warnings(&plan) };
+    let mut warnings = list_warnings(&outcome);
+    warnings.retain(|warning| !shown.contains(warning));
+
+    let text = format!("{peer} is retired. {next}\n{}", format_warnings(&warnings));
     request.print(&json!(outcome), &text)
 }
 
@@ -88,7 +89,7 @@ pub(crate) async fn retire(args: &RetireArgs) -> Result<(), CliError> {
 pub(crate) fn describe_plan(plan: &RetirementResponse) -> String {
     let state = if plan.running { "runs" } else { "does not run" };
     let heading = match plan.steps[..] {
-        [] => format!("{} {state}, and has nothing to hand over.\n", plan.peer),
+        [] => format!("{} {state}, and needs no further steps.\n", plan.peer),
         _ => format!("{} {state}. The steps:\n", plan.peer),
     };
     let steps: String = plan
@@ -104,9 +105,13 @@ pub(crate) fn describe_plan(plan: &RetirementResponse) -> String {
 pub(crate) fn list_warnings(plan: &RetirementResponse) -> Vec<String> {
     let mut warnings = plan.warnings.clone();
     if !plan.lost_samples.is_empty() {
+        let why = if plan.running {
+            "handing them over needs version 0.4, and another peer with a history"
+        } else {
+            "only a running peer can hand them over"
+        };
         warnings.push(format!(
-            "the samples of {} are lost with the machine, so reports of that time lack their requests, and say so; only a \
-             running peer of version 0.4 or later can hand them over",
+            "the samples of {} are lost with the machine, so reports of that time lack their requests, and say so; {why}",
             join_values(&plan.lost_samples)
         ));
     }
@@ -291,7 +296,17 @@ impl<'a> Retiring<'a> {
             }
         }
         self.wait_for_failover().await?;
-        self.api.call(&scale(ScaleDirection::Down)).await?;
+
+        if let Err(error) = self.api.try_call(&scale(ScaleDirection::Down)).await {
+            let against = error.response().and_then(|response| response.against);
+            return Err(if against.is_some_and(|against| against.constraint == "min_nodes") {
+                let cause = "it is the only working node of its region. Either `max_nodes` leaves no room for another one, \
+                             or that has not started; see `evenkeel failover`";
+                CliError::new(cause, "")
+            } else {
+                error.into_cli_error(self.api, "/api/v1/pools")
+            });
+        }
         self.wait_for_failover().await
     }
 

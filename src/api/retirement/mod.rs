@@ -1,6 +1,6 @@
 //! Retires a machine, living or dead: its duties go to other peers, and nobody misses it afterwards.
 //!
-//! `plan.rs` finds what is left to do, from the state of the cluster alone. `command.rs` does it with the operations of
+//! `plan/` finds what is left to do, from the state of the cluster alone. `command.rs` does it with the operations of
 //! the other subjects. So nothing is lost if the command is interrupted, and the next one goes on.
 
 #[cfg(feature = "cli")]

@@ -188,7 +188,7 @@ impl CommonSettings {
         ));
         if !self.missing_peers.is_empty() {
             let missing = self.missing_peers.join(", ");
-            text += &comment(&format!("Incomplete: no response from {missing}"));
+            text += &comment(&format!("Incomplete: no data from {missing}"));
         }
 
         for kind in SharedKind::ALL {

@@ -311,7 +311,7 @@ mod tests {
         let row: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
         let expected = "2026-11-21T12:07:03.004Z us-1 us ams-1 socks5 12.3 ms 93.5 Mbit/s - reached -";
         assert_eq!(row, expected.split(' ').collect::<Vec<_>>());
-        assert!(text.ends_with("Incomplete: no response from fra-1\n"), "{text}");
+        assert!(text.ends_with("Incomplete: no data from fra-1\n"), "{text}");
         let empty = results_text(&complete(&json!({ "items": [], "missing_peers": [] })), false);
         assert_eq!(empty, "No speed tests found. Run one with `evenkeel speed-test run`.\n");
     }

@@ -297,8 +297,10 @@ const ROWS: [Constraint; 16] = [
             // In other regions, a pool needs none of the nodes that were started earlier.
             let is_scaled = scaled_regions(proposal.pool, scaling, facts).contains(proposal.region);
             // Another node starts in place of one that is down, or whose machine is about to go.
-            let is_replaced =
-                proposal.trigger == VERDICT_DOWN || proposal.node.is_some_and(|id| facts.runs_at_retired_peer(id));
+            let may_go = |id: &NodeId| {
+                facts.runs_at_retired_peer(id) && !is_only_usable_node(id, proposal.pool, proposal.region, facts)
+            };
+            let is_replaced = proposal.trigger == VERDICT_DOWN || proposal.node.is_some_and(may_go);
             (count <= least && is_scaled && !is_replaced).then(|| {
                 let nodes = format_count(count, "node");
                 format!(

@@ -30,6 +30,11 @@ use super::settings::HistorySettings;
 use super::store::HistoryStore;
 use super::writer::HistoryWriter;
 
+/// Interval of the samples of a peer that has just been retired. Its heir gets only those that have ended.
+const RETIRED_INTERVAL_MS: u64 = 1_000;
+/// Time for which a retired peer uses that interval. If it runs on, so many samples would fill the disks.
+const STOP_EXPECTED_FOR: Duration = Duration::from_secs(900);
+
 /// The time for which events are collected before they are written together.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 /// The time that a shutdown waits for the last records to be written.
@@ -208,14 +213,20 @@ impl History {
     }
 
     /// Samples the nodes of a view for as long as the peer runs.
-    pub async fn sample(&self, view: ViewCell) {
+    pub async fn sample(&self, view: ViewCell, is_retired: impl Fn() -> bool) {
         let Some(disk) = &self.disk else {
             return std::future::pending().await;
         };
-        let interval_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
-        let mut sampler = Sampler::new(interval_ms);
+        let usual_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
+        let mut sampler = Sampler::new(usual_ms);
+        let mut retired_at = None;
 
         loop {
+            retired_at = is_retired().then(|| retired_at.unwrap_or_else(sys::now));
+            let expects_stop = retired_at.is_some_and(|at| sys::now() < at + STOP_EXPECTED_FOR);
+            let interval_ms = if expects_stop { RETIRED_INTERVAL_MS } else { usual_ms };
+            sampler.set_interval(interval_ms);
+
             // Intervals end by the wall clock, so that those of all peers match.
             let interval_left = Duration::from_millis(interval_ms - sys::wall_now_ms() % interval_ms);
             let now = sys::now();

@@ -41,15 +41,16 @@ impl ClusterEventRecorder {
 
     /// Returns the children that write the history, take samples for it, and record changes of the cluster.
     pub fn children(&self, history: &History) -> [ChildSpec; 3] {
-        let sampled = (history.clone(), self.context.view.clone());
+        let sampled = (history.clone(), self.context.clone());
         [
             ChildSpec::task("history", history.clone(), |history| async move {
                 if let Err(error) = history.write().await {
                     tracing::error!(%error, "Cannot start the thread that writes the history");
                 }
             }),
-            ChildSpec::task("samples", sampled, |(history, view)| async move {
-                history.sample(view).await;
+            ChildSpec::task("samples", sampled, |(history, context)| async move {
+                let is_retired = || context.state.load().is_retired(&context.own.id);
+                history.sample(context.view.clone(), is_retired).await;
             }),
             ChildSpec::task("notices", self.clone(), Self::record_changes),
         ]

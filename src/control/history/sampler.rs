@@ -62,6 +62,11 @@ impl Sampler {
         }
     }
 
+    /// Changes the length of the intervals. The current one ends with the next multiple of the new length.
+    pub(super) fn set_interval(&mut self, interval_ms: u64) {
+        self.interval_ms = interval_ms.max(1);
+    }
+
     /// Reads every node. Returns the samples of an interval once it has ended, sorted by node.
     pub(super) fn collect_finished_samples(&mut self, view: &View, now_ms: u64) -> Vec<NodeSample> {
         let elapsed_ms = now_ms.saturating_sub(self.read_at_ms);
@@ -74,11 +79,9 @@ impl Sampler {
         }
 
         let now_rounded_down_ms = now_ms / self.interval_ms * self.interval_ms;
-        let is_same_interval = now_rounded_down_ms == self.begin_ms;
         // If the clock was set back into the previous interval, the current interval goes on. Starting the previous
         // interval again would overwrite its samples on disk.
-        let is_clock_set_back = now_rounded_down_ms + self.interval_ms == self.begin_ms;
-        if is_same_interval || is_clock_set_back {
+        if (now_rounded_down_ms..=now_rounded_down_ms + self.interval_ms).contains(&self.begin_ms) {
             return Vec::new();
         }
 
@@ -98,7 +101,7 @@ impl Sampler {
         }
 
         // After a delay, a sample covers more than one interval.
-        let length_ms = end_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
+        let length_ms = end_ms.checked_sub(self.begin_ms).unwrap_or(self.interval_ms);
         self.build_samples(view, length_ms)
     }
 
@@ -296,6 +299,25 @@ mod tests {
             samples.extend(finished.iter().map(|sample| (sample.at_ms, sample.requests)));
         }
         assert_eq!(samples, [(10_000, 2), (20_000, 5)]);
+    }
+
+    #[test]
+    fn samples_neither_overlap_nor_lose_requests_when_the_interval_changes() {
+        let view = view(&["a"]);
+        let mut sampler = Sampler::new(10_000);
+        let mut samples = Vec::new();
+        for (now_s, interval_s) in [(10, 10), (13, 10), (14, 2), (16, 2), (17, 10), (20, 10)] {
+            let counts = &view.pools().next().unwrap().nodes[0].live.counts;
+            counts.requests.fetch_add(1, Relaxed);
+            sampler.set_interval(interval_s * 1_000);
+            let finished = sampler.collect_finished_samples(&view, now_s * 1_000);
+            samples.extend(
+                finished
+                    .iter()
+                    .map(|sample| (sample.at_ms, sample.interval_s, sample.requests)),
+            );
+        }
+        assert_eq!(samples, [(10_000, 4, 2), (14_000, 2, 1), (16_000, 4, 2)]);
     }
 
     #[test]

@@ -30,14 +30,13 @@ fn weight(code: ProblemCode) -> (Severity, Option<HealthStatus>) {
         | Code::CertificateExpired
         | Code::LoginsIgnored
         | Code::ListenerMissing
+        | Code::RegionDown
         | Code::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
         Code::Starting | Code::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
         // Nothing has failed yet.
         Code::FewElectors | Code::RegionUnreachable => (Severity::Notice, Some(HealthStatus::Healthy)),
         // Another program may move the address here when it is needed.
         Code::ListenerWithoutAddress => (Severity::Warning, Some(HealthStatus::Healthy)),
-        // The problems of its peers and nodes decide the status.
-        Code::RegionDown => (Severity::Critical, None),
         Code::NodesFull | Code::PoolFull | Code::RegionFull | Code::CertificateLate | Code::Alert => {
             (Severity::Warning, None)
         }

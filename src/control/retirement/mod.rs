@@ -33,6 +33,7 @@ impl Retirements {
             let mut tables = retirements.entries.subscribe();
             loop {
                 retirements.publish();
+                retirements.remove_outdated().await;
                 next_change(&mut tables).await;
             }
         })
@@ -49,9 +50,8 @@ impl Retirements {
         let value = serde_json::to_string(retirement).unwrap_or_default();
         let name = format!("{RETIRED_PREFIX}{peer}");
         let change = EntryChange::new(name, value, EntryScope::Public, now_ms + KEPT_FOR_MS);
-        let delivery = self.entries.share(vec![change]).await;
-        self.publish();
 
+        // The event comes first, because the caller may not wait for the other peers.
         if is_new {
             context.events.push(Event {
                 id: format!("retired-{peer}-{}", retirement.incarnation),
@@ -63,7 +63,25 @@ impl Retirements {
                 },
             });
         }
+        let delivery = self.entries.share(vec![change]).await;
+        self.publish();
+
         delivery
+    }
+
+    /// Removes the retirement of an earlier process with the id of this peer. Otherwise it would count again once gossip
+    /// has forgotten this one.
+    async fn remove_outdated(&self) {
+        let name = format!("{RETIRED_PREFIX}{}", self.entries.context().own.id);
+        let is_outdated = self.entries.table().with_prefix(&name).any(|(found, entry)| {
+            let retirement = serde_json::from_str::<Retirement>(&entry.value);
+            found == name && retirement.is_ok_and(|retirement| !retirement.covers(self.incarnation))
+        });
+        if is_outdated {
+            let expires_ms = sys::wall_now_ms() + KEPT_FOR_MS;
+            let removal = EntryChange::new(name, String::new(), EntryScope::Public, expires_ms);
+            self.entries.share(vec![removal]).await;
+        }
     }
 
     fn publish(&self) {

@@ -187,7 +187,7 @@ fn assert_events_are_kept(before: &[Value], after: &Value) {
 
 fn assert_samples_are_kept(fleet: &Fleet, machine: usize, sent: usize) {
     pause(LAST_SAMPLES_WITHIN);
-    let totals = fleet.json(machine, "/api/v1/history/samples?since=-30m&resolution=whole&pool=test");
+    let totals = fleet.json(machine, "/api/v1/history/samples?since=-30m&resolution=all&pool=test");
     assert_eq!(totals["missing_peers"], json!([id_of(KILLED)]));
 
     let totals = totals["items"].as_array().expect("a list");

@@ -172,11 +172,13 @@ impl Gossip {
     }
 
     /// Returns a row for each other peer, with its state and the facts that it has published. A retired peer that is
-    /// dead has none, so that nothing waits for it or reports it.
+    /// dead and has given up its vote has none, so that nothing waits for it or reports it.
     fn peer_rows(&self) -> Vec<PeerRow> {
         let state = self.context.state.load();
         let is_gone = |peer: &KnownPeer| {
-            let retirement = state.retired.get(&peer.sighting.id);
+            let id = &peer.sighting.id;
+            let is_elector = state.election.electors.as_ref().is_some_and(|all| all.contains(id));
+            let retirement = state.retired.get(id).filter(|_| !is_elector);
             peer.state == PeerState::Dead && retirement.is_some_and(|retired| retired.covers(peer.sighting.incarnation))
         };
 

@@ -102,6 +102,20 @@ pub struct InheritedStore {
     pub name: StoreName,
     /// The time up to which they are complete; 0 while they are first fetched.
     pub until_ms: u64,
+    /// The time up to which an heir has deleted some of them for lack of space; 0 if none has.
+    #[serde(default)]
+    pub trimmed_until_ms: u64,
+}
+
+impl InheritedStore {
+    /// Describes a store from which nothing was deleted.
+    pub fn new(name: StoreName, until_ms: u64) -> Self {
+        Self {
+            name,
+            until_ms,
+            trimmed_until_ms: 0,
+        }
+    }
 }
 
 /// The progress of an heir with a retired peer.
@@ -174,13 +188,16 @@ impl PastSources {
         }
 
         let holders = find_best_holders(directories);
-        for (name, (until_ms, holder)) in &holders {
-            if !answered.contains(*name) && is_in_range(name.since_ms..*until_ms) {
-                sources.inherited.insert((*name).clone(), (*holder).clone());
+        for (&name, &(store, holder)) in holders.iter().filter(|(name, _)| !answered.contains(**name)) {
+            if is_in_range(name.since_ms..store.until_ms) {
+                sources.inherited.insert(name.clone(), holder.clone());
+            }
+            if store.trimmed_until_ms > 0 && is_in_range(name.since_ms..store.trimmed_until_ms) {
+                sources.lost.insert(name.peer.clone());
             }
         }
         for store in &known.0 {
-            let kept_until_ms = holders.get(&store.name).map(|(until_ms, _)| *until_ms);
+            let kept_until_ms = holders.get(&store.name).map(|(kept, _)| kept.until_ms);
             let is_kept = kept_until_ms.is_some_and(|until_ms| store.seen_ms <= until_ms + HEIR_DELAY_MS);
             if !is_kept && is_in_range(kept_until_ms.unwrap_or(store.name.since_ms)..store.seen_ms) {
                 sources.lost.insert(store.name.peer.clone());
@@ -190,13 +207,16 @@ impl PastSources {
     }
 }
 
-/// Returns for each inherited store the peer that has most of it, and the time up to which it has it.
-fn find_best_holders(directories: &[(PeerId, Directory)]) -> BTreeMap<&StoreName, (u64, &PeerId)> {
+/// Returns for each inherited store its longest copy, and the peer that has it.
+fn find_best_holders(directories: &[(PeerId, Directory)]) -> BTreeMap<&StoreName, (&InheritedStore, &PeerId)> {
     let mut holders = BTreeMap::new();
     for (peer, directory) in directories {
         for store in directory.inherited.iter().filter(|store| store.until_ms > 0) {
-            let best = holders.entry(&store.name).or_insert((store.until_ms, peer));
-            *best = (store.until_ms, peer).max(*best);
+            let best = holders.entry(&store.name).or_insert((store, peer));
+            let (best_store, best_peer) = *best;
+            if (store.until_ms, peer) > (best_store.until_ms, best_peer) {
+                *best = (store, peer);
+            }
         }
     }
     holders
@@ -225,10 +245,7 @@ mod tests {
             changed: 18 * MINUTE_MS,
             copied: copied_minute * MINUTE_MS,
         };
-        let inherited = inherited_minute.map(|minute| InheritedStore {
-            name: old(),
-            until_ms: minute * MINUTE_MS,
-        });
+        let inherited = inherited_minute.map(|minute| InheritedStore::new(old(), minute * MINUTE_MS));
         let directory = Directory {
             known: KnownStores(vec![known]),
             inherited: Vec::from_iter(inherited),
@@ -266,6 +283,16 @@ mod tests {
         assert_eq!(find(SAMPLES, 0..30, &both), ("heir".to_owned(), false));
         let unfinished = [directory("heir", 0, Some(0))];
         assert_eq!(find(SAMPLES, 0..30, &unfinished), (String::new(), true));
+    }
+
+    #[test]
+    fn samples_that_an_heir_has_deleted_for_its_quota_are_named_as_lost() {
+        let (heir, mut trimmed) = directory("heir", 0, Some(20));
+        trimmed.inherited[0].trimmed_until_ms = 14 * MINUTE_MS;
+        let directories = [(heir, trimmed)];
+
+        assert_eq!(find(SAMPLES, 0..30, &directories), ("heir".to_owned(), true));
+        assert_eq!(find(SAMPLES, 15..30, &directories), ("heir".to_owned(), false));
     }
 
     #[test]

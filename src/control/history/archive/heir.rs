@@ -152,10 +152,7 @@ impl Heir {
             return Ok(());
         }
 
-        let own_store = InheritedStore {
-            name,
-            until_ms: sys::wall_now_ms(),
-        };
+        let own_store = InheritedStore::new(name, sys::wall_now_ms());
         let directory = context.call(&row.id, DirectoryRequest, TRANSFER_TIMEOUT).await;
         let directory = directory.ok_or_else(|| TransferError::NoResponse(row.id.clone()))?;
         let present = history.directory().await.inherited;
@@ -197,7 +194,7 @@ impl Heir {
         }
 
         let is_first = disk
-            .write_aside(move |disk| disk.archive.inherited.confirm(offered))
+            .write_aside(move |disk| disk.archive.inherited.confirm(&offered))
             .await?;
         if is_first {
             // The others learn by the next mark that this peer is worth asking.

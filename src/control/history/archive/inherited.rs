@@ -32,7 +32,7 @@ const TIDY_INTERVAL: Duration = Duration::from_secs(10);
 const ENDED_AFTER_MS: u64 = 300_000;
 
 /// What is known about the records in an inherited store.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub(super) struct StoreNote {
     #[serde(flatten)]
     pub(super) store: InheritedStore,
@@ -139,10 +139,7 @@ impl InheritedStores {
         }
 
         let note = StoreNote {
-            store: InheritedStore {
-                name: name.clone(),
-                until_ms: 0,
-            },
+            store: InheritedStore::new(name.clone(), 0),
             is_rolled_up: false,
         };
         note.write(&self.history_folder)?;
@@ -183,28 +180,44 @@ impl InheritedStores {
 
         let store = self.find(name)?;
         // This fails on a full disk, and measures the windows so that none grows too large.
-        store.tidy_beside(own.bytes.load(Relaxed), sys::wall_now_ms())?;
+        self.trim(name, own.bytes.load(Relaxed), sys::wall_now_ms())?;
         store.put(&records.iter().collect::<Vec<_>>())?;
         store.sync()
     }
 
     /// Records up to which time a store is complete. Returns true if it never was before.
-    pub(super) fn confirm(&self, store: InheritedStore) -> Result<bool, DbError> {
+    pub(super) fn confirm(&self, store: &InheritedStore) -> Result<bool, DbError> {
         let was_incomplete = self.find_or_create(&store.name)?.note.store.until_ms == 0;
-        self.replace_note(StoreNote {
-            store,
-            is_rolled_up: false,
+        self.update_note(&store.name, |note| {
+            note.store.until_ms = store.until_ms;
+            note.store.trimmed_until_ms = note.store.trimmed_until_ms.max(store.trimmed_until_ms);
+            note.is_rolled_up = false;
         })?;
         Ok(was_incomplete)
     }
 
-    fn replace_note(&self, note: StoreNote) -> Result<(), DbError> {
+    /// Changes the note of a store, and writes it if that has an effect.
+    fn update_note(&self, name: &StoreName, change: impl FnOnce(&mut StoreNote)) -> Result<(), DbError> {
         let mut stores = self.lock();
-        note.write(&self.history_folder)?;
-        if let Some(open) = stores.by_name.get_mut(&note.store.name) {
+        let Some(open) = stores.by_name.get_mut(name) else {
+            return Ok(());
+        };
+        let mut note = open.note.clone();
+        change(&mut note);
+        if note != open.note {
+            note.write(&self.history_folder)?;
             open.note = note;
         }
         Ok(())
+    }
+
+    /// Tidies a store, and notes what it has lost for lack of space. Returns its size.
+    fn trim(&self, name: &StoreName, other_bytes: u64, now_ms: u64) -> Result<u64, DbError> {
+        let size = self.find(name)?.tidy_beside(other_bytes, now_ms)?;
+        self.update_note(name, |note| {
+            note.store.trimmed_until_ms = note.store.trimmed_until_ms.max(size.trimmed_until_ms);
+        })?;
+        Ok(size.bytes)
     }
 
     /// Removes what has expired or exceeds the quota, beginning with the oldest stores. `own` has the size of the own
@@ -236,20 +249,17 @@ impl InheritedStores {
         other_bytes: u64,
         now_ms: u64,
     ) -> Result<u64, DbError> {
-        let InheritedStore { name, until_ms } = note.store.clone();
+        let InheritedStore { name, until_ms, .. } = note.store.clone();
         let age_ms = now_ms.saturating_sub(until_ms);
         if until_ms > 0 && age_ms > ENDED_AFTER_MS && !note.is_rolled_up {
             roll_up_rest(&records)?;
-            self.replace_note(StoreNote {
-                is_rolled_up: true,
-                ..note
-            })?;
+            self.update_note(&name, |note| note.is_rolled_up = true)?;
         }
         for lost in records.take_losses() {
             tracing::warn!(peer = %name.peer, lost, "Some samples of a retired peer are damaged");
         }
 
-        let bytes = records.tidy_beside(other_bytes, now_ms)?.bytes;
+        let bytes = self.trim(&name, other_bytes, now_ms)?;
         // Windows expire one at a time, so that a wrong clock does little harm. The folder goes after the last one.
         if bytes == 0 && until_ms > 0 && age_ms > self.keep.longest_ms() {
             self.lock().by_name.remove(&name);

@@ -169,11 +169,14 @@ impl Keeper {
         let mut known = sys::lock(&self.disk.archive.known);
         for row in state.peers.iter() {
             let Some(name) = store_of(row) else { continue };
+            // A peer without a mark has some events, and a single copy counts as having them.
+            let changed = row.history.map_or(1, |mark| mark.changed);
+            // Its last events are about its own end, which the other peers record too.
+            let is_going = row.leaving || state.is_retired(&row.id);
             known.add(KnownStore {
                 name,
                 seen_ms: now.ms_at(row.heard),
-                // A peer without a mark has some events, and a single copy counts as having them.
-                changed: row.history.map_or(1, |mark| mark.changed),
+                changed: if is_going { 0 } else { changed },
                 copied: 0,
             });
         }

@@ -66,7 +66,7 @@ fn set_samples_aside(history_folder: &Path, name: StoreName) -> Result<(), Box<d
 
     let until_ms = last_synced_ms(&target).unwrap_or(name.since_ms + 1);
     let note = StoreNote {
-        store: InheritedStore { name, until_ms },
+        store: InheritedStore::new(name, until_ms),
         is_rolled_up: false,
     };
     Ok(note.write(history_folder)?)

@@ -125,8 +125,8 @@ fn an_heir_resumes_after_a_restart_and_keeps_the_last_hour_beyond_the_fine_sampl
 
     let heir = open_heir();
     assert_eq!(heir.list()[0].until_ms, 0);
-    let complete = InheritedStore { name, until_ms: 77 };
-    assert_eq!(heir.confirm(complete.clone()), Ok(true));
+    let complete = InheritedStore::new(name, 77);
+    assert_eq!(heir.confirm(&complete), Ok(true));
     assert_eq!(open_heir().list(), std::slice::from_ref(&complete));
 
     let inherited = heir.find(&complete.name).unwrap();
@@ -159,7 +159,7 @@ fn a_folder_under_another_id_keeps_its_samples_as_those_of_the_former_one() {
     assert_eq!(reader::read_events(&own, &all_events()).unwrap().items.len(), 1);
 
     let inherited = InheritedStores::new(&folder, Retention::default());
-    let InheritedStore { name, until_ms } = inherited.list().remove(0);
+    let InheritedStore { name, until_ms, .. } = inherited.list().remove(0);
     assert_eq!(
         (name.peer.as_str(), name.since_ms, until_ms),
         ("a", 10, begin_ms + 30_000)

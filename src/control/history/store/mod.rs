@@ -112,6 +112,8 @@ pub(super) struct HistoryStore {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct HistorySize {
     pub(super) bytes: u64,
+    /// The time of the newest record that this process has deleted for lack of space; 0 if there is none.
+    pub(super) trimmed_until_ms: u64,
 }
 
 impl HistoryStore {
@@ -319,7 +321,10 @@ impl HistoryStore {
             self.shrink_to(&mut windows, target_bytes);
         }
 
-        let size = HistorySize { bytes: windows.bytes() };
+        let size = HistorySize {
+            bytes: windows.bytes(),
+            trimmed_until_ms: windows.trimmed_until_ms,
+        };
         drop(windows);
         match disk_space {
             Ok(disk_space) if !disk_space.is_enough() => Err(DbError::Refused(format!(
@@ -375,6 +380,11 @@ impl HistoryStore {
         let Some(id) = windows.find_window_to_remove() else {
             return false;
         };
+        let last_ms = windows
+            .by_id
+            .get(&id)
+            .and_then(|window| self.last_record_ms(id, window));
+        windows.trimmed_until_ms = windows.trimmed_until_ms.max(last_ms.unwrap_or(0));
         self.remove_window(windows, id);
         true
     }

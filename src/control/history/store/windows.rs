@@ -22,6 +22,8 @@ pub(super) struct WindowIndex {
     /// The number of [`super::HistoryStore::tidy`] calls, by which the last use of a window is recorded.
     pub(super) turn: u64,
     pub(super) damaged_bytes: u64,
+    /// The time of the newest record that was deleted for lack of space.
+    pub(super) trimmed_until_ms: u64,
     /// The windows that were set aside although their records are intact.
     pub(super) recoverable: BTreeSet<WindowId>,
 }

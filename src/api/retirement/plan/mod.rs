@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use evenkeel_cluster::catalog::{ManagedState, elector_candidates, electors_without_votes};
+use evenkeel_cluster::catalog::{ManagedState, Plan, elector_candidates, electors_without_votes};
 use evenkeel_cluster::gossip::{PeerRow, Retirement};
 use evenkeel_cluster::state::State;
 use evenkeel_control::history::{Directory, Handover};
@@ -54,7 +54,7 @@ impl RetirementFacts<'_> {
             running: self.is_running(&self.peer),
             retired: self.state.is_retired(&self.peer),
             steps: Vec::new(),
-            busy: managed.is_some_and(|managed| managed.plans.values().any(|plan| plan.is_under_way())),
+            busy: managed.is_some_and(|managed| managed.plans.values().any(Plan::is_under_way)),
             lost_samples: self.find_lost_samples(&retirement),
             warnings: Vec::new(),
             refusal: None,
@@ -74,6 +74,7 @@ impl RetirementFacts<'_> {
         let needs_leader = response.steps.len() > steps_without_leader;
         response.refusal = self.find_refusal(needs_leader, &response.steps);
         response.steps.extend(self.history_step(&retirement));
+        response.warnings.extend(self.warn_of_full_heir(&retirement));
         RetirementPlan { response, retirement }
     }
 
@@ -158,29 +159,47 @@ impl RetirementFacts<'_> {
         })
     }
 
+    fn warn_of_full_heir(&self, retirement: &Retirement) -> Option<String> {
+        let heir = retirement.heir.as_ref()?;
+        let (_, directory) = self.directories.iter().find(|(peer, _)| peer == heir)?;
+        let mut stores = directory.inherited.iter().filter(|store| store.name.peer == self.peer);
+        stores.any(|store| store.trimmed_until_ms > 0).then(|| {
+            format!(
+                "the `history.quota` of {heir} has no room for the oldest samples of {}; keep a copy of its data folder \
+                 if you need them",
+                self.peer
+            )
+        })
+    }
+
     /// Returns the peers whose samples are only on the machine: its own, and those that it has inherited.
     fn find_lost_samples(&self, retirement: &Retirement) -> Vec<PeerId> {
         let own_mark = self.state.report.history.filter(|_| self.is_own(&self.peer));
-        let can_hand_over = self.row(&self.peer).and_then(|row| row.history).or(own_mark).is_some();
+        let mark = self.row(&self.peer).and_then(|row| row.history).or(own_mark);
+        let can_hand_over = mark.is_some();
         if can_hand_over && self.is_running(&self.peer) && retirement.heir.is_some() {
             return Vec::new();
         }
 
         let others = || self.directories.iter().filter(|(peer, _)| *peer != self.peer);
-        let has_had_samples =
-            |peer: &PeerId| others().any(|(_, directory)| directory.known.names().any(|name| name.peer == *peer));
-        let is_inherited = |peer: &PeerId| {
+        let is_inherited = |peer: &PeerId, since_ms: u64| {
             let mut stores = others().flat_map(|(_, directory)| &directory.inherited);
-            stores.any(|store| store.name.peer == *peer && store.until_ms > 0)
+            stores.any(|store| store.name.peer == *peer && store.name.since_ms == since_ms && store.until_ms > 0)
+        };
+        // Several machines may have had one id, each with a store of its own.
+        let has_lost_store = |peer: &PeerId| {
+            let known = others().flat_map(|(_, directory)| directory.known.names());
+            let known_starts = known.filter(|name| name.peer == *peer).map(|name| name.since_ms);
+            let last_start = known_starts
+                .chain(mark.filter(|_| *peer == self.peer).map(|mark| mark.since_ms))
+                .max();
+            last_start.map_or(can_hand_over, |since_ms| !is_inherited(peer, since_ms))
         };
 
         let retired = self.state.retired.iter();
         let predecessors = retired.filter(|(_, earlier)| earlier.heir.as_ref() == Some(&self.peer));
         let peers = [&self.peer].into_iter().chain(predecessors.map(|(peer, _)| peer));
-        peers
-            .filter(|peer| (can_hand_over || has_had_samples(peer)) && !is_inherited(peer))
-            .cloned()
-            .collect()
+        peers.filter(|peer| has_lost_store(peer)).cloned().collect()
     }
 
     /// Returns the other electors, and those of them that can vote now.
@@ -283,10 +302,10 @@ impl RetirementFacts<'_> {
                     region: node.region.clone().unwrap_or_else(|| started.region.clone()),
                 }),
                 Some(_) if is_on_machine || node.server.is_none() => {
-                    response.steps.push(RetirementStep::ForgetNode { node: id })
+                    response.steps.push(RetirementStep::ForgetNode { node: id });
                 }
                 _ if is_on_machine && pool.failover.is_some() => {
-                    response.steps.push(RetirementStep::MoveNode { node: id })
+                    response.steps.push(RetirementStep::MoveNode { node: id });
                 }
                 _ if is_on_machine => staying.push(id),
                 _ => {}
