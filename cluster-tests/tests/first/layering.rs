@@ -19,13 +19,12 @@ const LAYERS: &[(u8, &[&str])] = &[
     (PARTS, &["proxy"]),
     (10, &["speed_test"]),
     (9, &["containers"]),
-    (8, &["failover", "health"]),
+    (8, &["failover", "health", "history"]),
     (
         7,
         &[
             "carry",
             "drains",
-            "history",
             "problems",
             "rebalance",
             "saved",

@@ -372,7 +372,7 @@ mod tests {
             common.local_keys,
             ["listener \"web\" tls.certificates", "address \"192.0.2.10\" command"]
         );
-        assert!(common.to_toml().contains("no response from d\n"));
+        assert!(common.to_toml().contains("no data from d\n"));
     }
 
     #[test]

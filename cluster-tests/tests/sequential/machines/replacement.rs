@@ -147,7 +147,9 @@ fn replace(fleet: &mut Fleet, clients: &mut Clients, old: usize) {
     }
     wait_for("the new peer", FORMED_WITHIN, || fleet.state_at(old + 1, new));
 
-    let printed = fleet.run(old + 1, &["retire", &id_of(old), "--yes"]).unwrap();
+    let printed = fleet
+        .run(old + 1, &["retire", &id_of(old), "--yes"])
+        .expect("the peer is retired");
     assert_eq!(printed.contains("are lost"), old == KILLED, "{printed}");
     if old != KILLED {
         clients.stop(old);

@@ -303,12 +303,13 @@ fn an_invalid_hello_is_rejected_with_a_reason() {
             test.now,
         );
         let mut expected = vec![Output::Reject { token, reason }];
-        // A peer that dials itself is not reported.
-        expected.extend((reason != RejectReason::Itself).then(|| rejected_event(reason, remote, false)));
+        // A peer that dials itself is not reported, nor is an older process with its id.
+        let is_reported = !matches!(reason, RejectReason::Itself | RejectReason::Duplicate);
+        expected.extend(is_reported.then(|| rejected_event(reason, remote, false)));
         assert_eq!(test.outputs(), expected);
         assert_eq!(
             test.machine.snapshot(test.now, |_, _| {}).counts.refused(reason),
-            u64::from(reason != RejectReason::Itself)
+            u64::from(is_reported)
         );
     }
 }
