@@ -111,9 +111,9 @@ impl Drop for BusyProcess {
 #[test]
 #[ignore = "soak: checks 10,000 nodes on busy cores for ten minutes"]
 fn soak_three_peers_with_10_000_nodes_keep_their_leader_on_busy_cores() {
-    const NODES: usize = 10_000;
-    const PORTS: usize = 40;
     run_alone(|| {
+        const NODES: usize = 10_000;
+        const PORTS: usize = 40;
         need::open_files(20_000);
         let mut fleet = Fleet::new(3, "lan");
         (0..3).for_each(|machine| fleet.start(machine, &[0, 1, 2]));
