@@ -4,8 +4,10 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::need;
+use crate::wait::wait_for;
 
 /// A mounted file system.
 #[derive(Debug)]
@@ -31,11 +33,15 @@ impl Disk {
     /// Mounts the file system again with these options: `ro`, `rw`, `size=8m`.
     #[track_caller]
     pub fn remount(&self, how: &str) {
-        let done = Command::new("mount")
-            .args(["-o", &format!("remount,{how}")])
-            .arg(&self.0)
-            .status();
-        assert!(done.is_ok_and(|status| status.success()), "mount failed");
+        // The kernel makes no file system read-only while a peer is writing a file there.
+        wait_for("a moment without open files", Duration::from_secs(10), || {
+            let mut command = Command::new("mount");
+            command.env("LC_ALL", "C").args(["-o", &format!("remount,{how}")]);
+            let done = command.arg(&self.0).output().expect("can run mount");
+            let error = String::from_utf8_lossy(&done.stderr);
+            assert!(done.status.success() || error.contains("busy"), "{error}");
+            done.status.success().then_some(())
+        });
     }
 
     /// Fills the file system.

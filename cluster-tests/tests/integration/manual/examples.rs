@@ -44,7 +44,7 @@ const WITH_SITES_ONLY: [&str; 7] = [
 ];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 12] = [
+const NOT_RUN: [(&str, &str); 13] = [
     ("evenkeel addresses allow", "it changes the service; `packages/` has it"),
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     (
@@ -65,6 +65,7 @@ const NOT_RUN: [(&str, &str); 12] = [
     ("evenkeel electors forget", "it needs machines that are lost"),
     ("evenkeel register", "it runs on another machine, until its app ends"),
     ("evenkeel restart", "the new process would outlive the test"),
+    ("evenkeel retire", "it needs a further machine; `machines/` has it"),
     ("evenkeel top", "it needs a terminal"),
 ];
 
