@@ -463,7 +463,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         ),
         (
             "health/part.rs",
-            "use evenkeel_core::sys;\nuse evenkeel_control::{failover, history};",
+            "use evenkeel_core::sys;\nuse evenkeel_control::{failover, problems};",
             "src/health/part.rs:2: health/ names its sibling failover/, both of layer 8",
         ),
         (
