@@ -275,6 +275,8 @@ fn a_peer_with_a_full_or_read_only_disk_serves_and_recovers() {
         let victim = (leader + 1) % 3;
         cluster.kill_peer(victim);
         let disk = Disk::mount(&cluster.memory(victim), 256);
+        // The kernel refuses a read-only remount while the history has a file open, so the history gets no folder.
+        fs::write(cluster.memory(victim).join("history"), "").unwrap();
         for disk_state in ["full", "read-only", "full from its start"] {
             match disk_state {
                 "full" => {
