@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_control::history::{
-    self, Directory, DirectoryRequest, History, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, PastSources,
-    RegionSample, ScopedQuery, StoreName, TimelineEvent, TimelinePosition,
+    self, DirectoryRequest, History, HistoryPage, HistoryQuery, HistoryResponse, PastSources, RegionSample,
+    ScopedQuery, StoreDirectory, StoreName, StoreScope, TimelineEvent, TimelinePosition,
 };
 use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX};
 use evenkeel_core::model::{NodeSample, PeerId, SpeedTestResult};
@@ -142,7 +142,7 @@ impl Handles {
         let is_asked = |peer: &PeerId| only.is_none_or(|only| only == peer);
         let request = ScopedQuery {
             query: query.clone(),
-            scope: HistoryScope::WithCopies,
+            scope: StoreScope::WithCopies,
         };
         let state = self.state();
         let asking = context.call_all(&request, is_asked, RESPONSE_TIMEOUT, self.answer_here(request.clone()));
@@ -182,7 +182,7 @@ impl Handles {
         let peer = name.peer.clone();
         let request = ScopedQuery {
             query,
-            scope: HistoryScope::Inherited(name),
+            scope: StoreScope::Inherited(name),
         };
         let answer = if heir == self.id {
             self.answer_here(request).await
@@ -193,7 +193,7 @@ impl Handles {
     }
 
     /// Returns the directories of this peer, of the keepers, and of the peers that have inherited samples.
-    pub(crate) async fn history_directories(&self) -> Vec<(PeerId, Directory)> {
+    pub(crate) async fn history_directories(&self) -> Vec<(PeerId, StoreDirectory)> {
         let state = self.state();
         let mut asked: BTreeSet<&PeerId> = history::find_keepers(&state).into_iter().collect();
         let has_inherited = |row: &&PeerRow| row.history.is_some_and(|mark| mark.inherited > 0);
@@ -220,8 +220,8 @@ pub(super) async fn answer_history_query(
 ) -> Option<Vec<u8>> {
     // The other peer does not wait longer.
     let limit = match scope {
-        HistoryScope::Inherited(_) | HistoryScope::ChangedSince(_) => HEIR_RESPONSE_TIMEOUT,
-        HistoryScope::Own | HistoryScope::WithCopies => RESPONSE_TIMEOUT,
+        StoreScope::Inherited(_) | StoreScope::ChangedSince(_) => HEIR_RESPONSE_TIMEOUT,
+        StoreScope::Own | StoreScope::WithCopies => RESPONSE_TIMEOUT,
     };
     let until = sys::now() + limit;
     loop {

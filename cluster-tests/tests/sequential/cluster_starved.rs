@@ -237,10 +237,10 @@ fn wall_clock_changes_do_not_disturb_the_cluster() {
 }
 
 /// A process that uses a whole core until it is dropped.
-struct BusyProcess(Child);
+pub(crate) struct BusyProcess(Child);
 
 impl BusyProcess {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self(
             Command::new("sh")
                 .args(["-c", "while :; do :; done"])

@@ -175,7 +175,9 @@ impl<'a> Retiring<'a> {
         }
 
         let mut outcome = self.read_plan().await?;
-        if let Some(step) = outcome.steps.first().filter(|_| skipped.is_empty()) {
+        if skipped.is_empty()
+            && let Some(step) = outcome.steps.first()
+        {
             return Err(CliError::new(
                 format_args!("The cluster has changed meanwhile, and a step is left: {step}"),
                 "Run the command again.",

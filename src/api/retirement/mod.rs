@@ -25,7 +25,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
     endpoints_of![GetRetirement, RetirePeer]
 }
 
-/// What it takes to retire a peer, or what is left of that.
+/// The plan that retires a peer, or the rest of that plan.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Retirement")]
 pub(crate) struct RetirementResponse {

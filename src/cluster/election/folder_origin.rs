@@ -58,7 +58,7 @@ impl DisownReason {
     }
 }
 
-/// What a peer does with the ballot that it finds at its start.
+/// The decision of a starting peer about the ballot in its folder.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum BallotClaim {
     /// It goes on with the ballot.

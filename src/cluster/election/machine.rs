@@ -526,7 +526,10 @@ impl Election {
     /// Returns true if the committed value contradicts the one that this peer has applied. Only a leader with an old
     /// copy of its data folder causes that, if no peer has noticed the copy.
     pub fn contradicts_applied_value(&self) -> bool {
-        let (Some(applied), Some(committed)) = (&self.reported_committed, self.committed()) else {
+        let Some(applied) = &self.reported_committed else {
+            return false;
+        };
+        let Some(committed) = self.committed() else {
             return false;
         };
         committed.revision <= applied.revision && committed.hash != applied.hash

@@ -81,7 +81,10 @@ impl ElectionStatus {
 
     /// Returns the reason why this peer waits for the catalog of its cluster, although its data folder has one.
     pub fn disowned(&self) -> Option<&DisownReason> {
-        self.origin.disowned.as_ref().filter(|_| self.committed.is_none())
+        if self.committed.is_some() {
+            return None;
+        }
+        self.origin.disowned.as_ref()
     }
 
     /// Returns the leader, if one is known.

@@ -11,7 +11,7 @@ use super::frame::Kind;
 /// Number of runs that a lineage keeps. A copy is noticed if it meets its cluster within this many starts.
 const RUNS_MAX: usize = 24;
 
-/// How far one run of a peer has come, as its ballot on disk shows.
+/// The progress of one run of a peer, as its ballot on disk shows it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RunMark {
     /// The number of the run: its start in milliseconds since 1970, but higher than that of the run before.

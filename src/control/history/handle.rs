@@ -22,7 +22,7 @@ use super::archive::{Archive, StoreName};
 use super::db::DbError;
 use super::encoding;
 use super::metrics::HistoryCounters;
-use super::query::{HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, Resolution, TimelineItem};
+use super::query::{HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, Resolution, StoreScope, TimelineItem};
 use super::reader::{self, PageBuilder};
 use super::sampler::Sampler;
 use super::series::{RecordSeries, SampleInterval};
@@ -272,15 +272,15 @@ impl History {
 
     /// Answers a query with the records of this peer; `None` if it cannot.
     pub async fn answer(&self, query: HistoryQuery) -> Option<HistoryResponse> {
-        self.answer_in(HistoryScope::Own, query).await
+        self.answer_in(StoreScope::Own, query).await
     }
 
     /// Answers a query with a part of what this peer has; `None` if it cannot.
-    pub async fn answer_in(&self, scope: HistoryScope, mut query: HistoryQuery) -> Option<HistoryResponse> {
+    pub async fn answer_in(&self, scope: StoreScope, mut query: HistoryQuery) -> Option<HistoryResponse> {
         let Some(disk) = &self.disk else {
             return self.answer_from_memory(&query);
         };
-        if let HistoryScope::ChangedSince(mark) = scope
+        if let StoreScope::ChangedSince(mark) = scope
             && let Some(from_ms) = disk.archive.oldest_change_since(mark)
         {
             query.from_ms = from_ms;
@@ -371,13 +371,13 @@ fn events_response(page: &HistoryPage<Event>) -> HistoryResponse {
 
 impl DiskHistory {
     /// Reads a page of a query. Blocks.
-    fn read_page(&self, scope: &HistoryScope, query: &HistoryQuery) -> Result<StoredPage, DbError> {
+    fn read_page(&self, scope: &StoreScope, query: &HistoryQuery) -> Result<StoredPage, DbError> {
         let store = match scope {
-            HistoryScope::Inherited(name) => self.archive.inherited.find(name)?,
-            HistoryScope::Own | HistoryScope::WithCopies | HistoryScope::ChangedSince(_) => Arc::clone(&self.store),
+            StoreScope::Inherited(name) => self.archive.inherited.find(name)?,
+            StoreScope::Own | StoreScope::WithCopies | StoreScope::ChangedSince(_) => Arc::clone(&self.store),
         };
         match query.what {
-            HistoryKind::Events if *scope == HistoryScope::Own => {
+            HistoryKind::Events if *scope == StoreScope::Own => {
                 reader::read_events(&store, query).map(StoredPage::Events)
             }
             HistoryKind::Events => reader::read_events_with_copies(&store, query).map(StoredPage::Events),

@@ -44,16 +44,16 @@ mod timeline;
 mod writer;
 
 pub use archive::{
-    Directory, DirectoryRequest, Handover, KNOWN_STORES, KnownStores, PastSources, RecordsRequest, StoreName,
-    claim_folder, find_keepers, store_of,
+    DirectoryRequest, HandoverProgress, KNOWN_STORES, KnownStores, PastSources, RecordsRequest, StoreDirectory,
+    StoreName, claim_folder, find_keepers, store_of,
 };
 pub use db::allocate_database_statics;
 pub use encoding::RecordError;
 pub use handle::History;
 pub use metrics::{HistoryCounters, State};
 pub use query::{
-    HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, HistoryScope, RegionSample, Resolution,
-    ScopedQuery, TimelineItem, TimelinePosition, TimelinePositionError,
+    HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, Resolution, ScopedQuery,
+    StoreScope, TimelineItem, TimelinePosition, TimelinePositionError,
 };
 pub use recorder::ClusterEventRecorder;
 pub use series::{Retention, SampleInterval};

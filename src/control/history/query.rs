@@ -43,13 +43,13 @@ pub struct ScopedQuery {
     pub query: HistoryQuery,
     /// The part of the history in which they are. Version 0.3 neither sends nor reads this.
     #[serde(default)]
-    pub scope: HistoryScope,
+    pub scope: StoreScope,
 }
 
 /// A part of what a peer has on its disk.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum HistoryScope {
+pub enum StoreScope {
     /// Its own records. A peer of 0.3 would show some copies of events as further events.
     #[default]
     Own,

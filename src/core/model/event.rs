@@ -256,7 +256,7 @@ pub enum EventKind {
     DataFolderCopied {
         /// The peer that runs on the folder.
         member: PeerId,
-        /// What the peer has found and what it does, for people.
+        /// The finding of the peer and its consequence, for people.
         why: String,
     },
     /// A peer was retired, so that its machine can be switched off.

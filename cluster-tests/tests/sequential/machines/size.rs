@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 use std::net::TcpListener;
-use std::process::{Child, Command};
 use std::time::Duration;
 
 use cluster_tests::turns::run_alone;
@@ -11,6 +10,7 @@ use cluster_tests::{need, procfs, report};
 use evenkeel::sys;
 
 use super::fleet::{FORMED_WITHIN, Fleet};
+use crate::cluster_starved::BusyProcess;
 
 /// Time in which all pairs of peers have met.
 const WARM_UP: Duration = Duration::from_secs(60);
@@ -98,16 +98,6 @@ fn soak_an_idle_peer_among_48_sends_about_as_much_as_among_12() {
     });
 }
 
-/// A process that keeps a core busy, like one job of a build.
-struct BusyProcess(Child);
-
-impl Drop for BusyProcess {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 #[ignore = "soak: checks 10,000 nodes on busy cores for ten minutes"]
 fn soak_three_peers_with_10_000_nodes_keep_their_leader_on_busy_cores() {
@@ -141,8 +131,7 @@ fn soak_three_peers_with_10_000_nodes_keep_their_leader_on_busy_cores() {
         let first_term = term(&fleet);
         fleet.apply(leader, &catalog);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let spin = || BusyProcess(Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap());
-        let _build: Vec<BusyProcess> = (0..cores).map(|_| spin()).collect();
+        let _build: Vec<BusyProcess> = (0..cores).map(|_| BusyProcess::start()).collect();
         pause(Duration::from_secs(600));
 
         report::figure(

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use evenkeel_cluster::catalog::{ManagedState, Plan, elector_candidates, electors_without_votes};
-use evenkeel_cluster::gossip::{PeerRow, Retirement};
+use evenkeel_cluster::gossip::{HistoryMark, PeerRow, Retirement};
 use evenkeel_cluster::state::State;
-use evenkeel_control::history::{Directory, Handover};
+use evenkeel_control::history::{HandoverProgress, StoreDirectory};
 use evenkeel_control::problems::join_names;
 use evenkeel_core::model::{Electors, Host, Member, PeerId, PeerState, Server};
 
@@ -19,7 +19,7 @@ pub(super) struct RetirementFacts<'f> {
     /// The address of the peer that makes the plan.
     pub(super) own_ip: IpAddr,
     pub(super) held_addresses: Vec<IpAddr>,
-    pub(super) directories: &'f [(PeerId, Directory)],
+    pub(super) directories: &'f [(PeerId, StoreDirectory)],
     /// True if the cluster has users or certificates.
     pub(super) has_secrets: bool,
     /// The living peers that have them.
@@ -34,7 +34,7 @@ pub(super) struct RetirementPlan {
 }
 
 /// Returns the peers that can be retired. Gossip forgets a dead one after ten minutes.
-pub(super) fn known_peers(state: &State, directories: &[(PeerId, Directory)]) -> BTreeSet<PeerId> {
+pub(super) fn known_peers(state: &State, directories: &[(PeerId, StoreDirectory)]) -> BTreeSet<PeerId> {
     let mut peers = BTreeSet::from([&state.members.own().id]);
     peers.extend(state.peers.iter().map(|row| &row.id));
     peers.extend(state.election.electors.iter().flat_map(Electors::iter));
@@ -86,6 +86,14 @@ impl RetirementFacts<'_> {
         self.state.members.own().id == *peer
     }
 
+    fn history_mark(&self, peer: &PeerId) -> Option<HistoryMark> {
+        if self.is_own(peer) {
+            self.state.report.history
+        } else {
+            self.row(peer)?.history
+        }
+    }
+
     /// A peer that restarts counts as running, because it is back in a moment.
     fn is_running(&self, peer: &PeerId) -> bool {
         let is_there = |row: &PeerRow| row.state != PeerState::Dead && (!row.leaving || row.restarting);
@@ -131,16 +139,14 @@ impl RetirementFacts<'_> {
     /// not move again soon.
     fn choose_heir(&self) -> Option<PeerId> {
         let with_history = self.remaining_peers().filter_map(|member| {
-            let mark = self
-                .row(&member.id)
-                .map_or(self.state.report.history, |row| row.history)?;
+            let mark = self.history_mark(&member.id)?;
             let is_public = !self.state.applied.catalog.is_private(&member.region);
             Some((is_public, mark.since_ms, &member.id))
         });
         with_history.max().map(|(_, _, id)| id.clone())
     }
 
-    fn handover(&self, retirement: &Retirement) -> Option<&Handover> {
+    fn handover(&self, retirement: &Retirement) -> Option<&HandoverProgress> {
         let (_, directory) = self
             .directories
             .iter()
@@ -150,7 +156,10 @@ impl RetirementFacts<'_> {
     }
 
     fn history_step(&self, retirement: &Retirement) -> Option<RetirementStep> {
-        let heir = retirement.heir.clone().filter(|_| self.is_running(&self.peer))?;
+        if !self.is_running(&self.peer) {
+            return None;
+        }
+        let heir = retirement.heir.clone()?;
         let handover = self.handover(retirement).cloned().unwrap_or_default();
         (!handover.is_complete).then_some(RetirementStep::HandOverHistory {
             heir,
@@ -174,9 +183,7 @@ impl RetirementFacts<'_> {
 
     /// Returns the peers whose samples are only on the machine: its own, and those that it has inherited.
     fn find_lost_samples(&self, retirement: &Retirement) -> Vec<PeerId> {
-        let own_mark = self.state.report.history.filter(|_| self.is_own(&self.peer));
-        let mark = self.row(&self.peer).and_then(|row| row.history).or(own_mark);
-        let can_hand_over = mark.is_some();
+        let can_hand_over = self.history_mark(&self.peer).is_some();
         if can_hand_over && self.is_running(&self.peer) && retirement.heir.is_some() {
             return Vec::new();
         }
@@ -191,7 +198,7 @@ impl RetirementFacts<'_> {
             let known = others().flat_map(|(_, directory)| directory.known.names());
             let known_starts = known.filter(|name| name.peer == *peer).map(|name| name.since_ms);
             let last_start = known_starts
-                .chain(mark.filter(|_| *peer == self.peer).map(|mark| mark.since_ms))
+                .chain(self.history_mark(peer).map(|mark| mark.since_ms))
                 .max();
             last_start.map_or(can_hand_over, |since_ms| !is_inherited(peer, since_ms))
         };
@@ -221,9 +228,8 @@ impl RetirementFacts<'_> {
         let needs_successor = (is_elector || response.retired) && others.len() < retirement.electors;
 
         // A new elector has to hear from all others before it votes.
-        let successor = self
-            .choose_successor()
-            .filter(|_| needs_successor && voting.len() == others.len());
+        let can_add = needs_successor && voting.len() == others.len();
+        let successor = if can_add { self.choose_successor() } else { None };
         if needs_successor && successor.is_none() && !others.is_empty() {
             response.warnings.push(format!(
                 "no other peer can take the vote now, so {} of {} electors remain; add one with `evenkeel electors add`",
@@ -252,9 +258,7 @@ impl RetirementFacts<'_> {
         let rank = |member: &&Member| {
             let neighbors = self.state.members.iter().filter(|other| other.region == member.region);
             let votes_in_region = neighbors.filter(|other| electors.contains(&&other.id)).count();
-            let mark = self
-                .row(&member.id)
-                .map_or(self.state.report.history, |row| row.history);
+            let mark = self.history_mark(&member.id);
             (votes_in_region, std::cmp::Reverse(mark.map(|mark| mark.since_ms)))
         };
         let fit = self.remaining_peers().filter(|member| candidates.contains(&&member.id));
@@ -268,7 +272,8 @@ impl RetirementFacts<'_> {
             let row = self.row(&member.id);
             Some(row.map_or(self.own_ip, |row| row.address.ip().to_canonical())) == ip
         };
-        let host = ip.filter(|_| !self.remaining_peers().any(shares_ip)).map(Host::Ip);
+        let is_shared = self.remaining_peers().any(shares_ip);
+        let host = if is_shared { None } else { ip.map(Host::Ip) };
         let is_machine =
             |server: &&Server| server.id.as_str() == self.peer.as_str() || Some(&server.address.host) == host.as_ref();
 

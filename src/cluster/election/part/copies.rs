@@ -70,7 +70,7 @@ impl CopyCheck {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.save_at.filter(|_| !self.is_saving)
+        if self.is_saving { None } else { self.save_at }
     }
 
     pub(super) fn on_marks_saved(&mut self) {

@@ -60,7 +60,9 @@ impl ElectionStore {
                 }
             }
             BallotClaim::Disowned(reason) => {
-                cluster = ballot.cluster().filter(|_| *reason != DisownReason::Unused);
+                if *reason != DisownReason::Unused {
+                    cluster = ballot.cluster();
+                }
                 *ballot = Ballot::lost(ballot.min_timeout);
                 sys::lock(&self.protected_values).extend(self.value_files().map(|(hash, _)| hash));
 

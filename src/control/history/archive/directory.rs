@@ -120,7 +120,7 @@ impl InheritedStore {
 
 /// The progress of an heir with a retired peer.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Handover {
+pub struct HandoverProgress {
     /// The incarnation that is retired.
     pub incarnation: u64,
     /// Number of bytes that have arrived.
@@ -134,7 +134,7 @@ pub struct Handover {
 /// The stores that a peer has or knows of.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Directory {
+pub struct StoreDirectory {
     /// Its own store.
     pub own: Option<StoreName>,
     /// The stores whose samples it has.
@@ -142,15 +142,15 @@ pub struct Directory {
     /// The stores of other peers.
     pub known: KnownStores,
     /// Its progress with each retired peer whose heir it is.
-    pub handovers: BTreeMap<PeerId, Handover>,
+    pub handovers: BTreeMap<PeerId, HandoverProgress>,
 }
 
-/// A request for the [`Directory`] of a peer.
+/// A request for the [`StoreDirectory`] of a peer.
 #[derive(Clone, Copy, Debug)]
 pub struct DirectoryRequest;
 
 impl PeerCall for DirectoryRequest {
-    type Response = Directory;
+    type Response = StoreDirectory;
 
     fn query(&self) -> serde_json::Result<Query> {
         Ok(Query::HistoryDirectory)
@@ -168,7 +168,11 @@ pub struct PastSources {
 
 impl PastSources {
     /// Finds the sources for a query that the stores in `answered` have answered themselves.
-    pub fn find(query: &HistoryQuery, answered: &BTreeSet<StoreName>, directories: &[(PeerId, Directory)]) -> Self {
+    pub fn find(
+        query: &HistoryQuery,
+        answered: &BTreeSet<StoreName>,
+        directories: &[(PeerId, StoreDirectory)],
+    ) -> Self {
         let is_in_range = |time: Range<u64>| time.start < query.until_ms && query.from_ms <= time.end;
         let mut known = KnownStores::default();
         for (_, directory) in directories {
@@ -208,7 +212,7 @@ impl PastSources {
 }
 
 /// Returns for each inherited store its longest copy, and the peer that has it.
-fn find_best_holders(directories: &[(PeerId, Directory)]) -> BTreeMap<&StoreName, (&InheritedStore, &PeerId)> {
+fn find_best_holders(directories: &[(PeerId, StoreDirectory)]) -> BTreeMap<&StoreName, (&InheritedStore, &PeerId)> {
     let mut holders = BTreeMap::new();
     for (peer, directory) in directories {
         for store in directory.inherited.iter().filter(|store| store.until_ms > 0) {
@@ -238,7 +242,7 @@ mod tests {
     }
 
     /// The directory of a peer that has seen `old` until minute 20, with new events in minute 18.
-    fn directory(peer: &str, copied_minute: u64, inherited_minute: Option<u64>) -> (PeerId, Directory) {
+    fn directory(peer: &str, copied_minute: u64, inherited_minute: Option<u64>) -> (PeerId, StoreDirectory) {
         let known = KnownStore {
             name: old(),
             seen_ms: 20 * MINUTE_MS,
@@ -246,16 +250,16 @@ mod tests {
             copied: copied_minute * MINUTE_MS,
         };
         let inherited = inherited_minute.map(|minute| InheritedStore::new(old(), minute * MINUTE_MS));
-        let directory = Directory {
+        let directory = StoreDirectory {
             known: KnownStores(vec![known]),
             inherited: Vec::from_iter(inherited),
-            ..Directory::default()
+            ..StoreDirectory::default()
         };
         (peer.parse().unwrap(), directory)
     }
 
     /// Returns the peer that is asked for the samples of `old`, and whether some of its records are lost.
-    fn find(what: HistoryKind, minutes: Range<u64>, directories: &[(PeerId, Directory)]) -> (String, bool) {
+    fn find(what: HistoryKind, minutes: Range<u64>, directories: &[(PeerId, StoreDirectory)]) -> (String, bool) {
         let query = HistoryQuery {
             what,
             ..HistoryQuery::all_samples(minutes.start * MINUTE_MS..minutes.end * MINUTE_MS)

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::TRANSFER_TIMEOUT;
-use super::directory::{DirectoryRequest, Handover, InheritedStore, StoreName, store_of};
+use super::directory::{DirectoryRequest, HandoverProgress, InheritedStore, StoreName, store_of};
 use super::keeper::{Keeper, TransferError};
 use crate::history::handle::{DiskHistory, History};
 use crate::history::series::{RecordSeries, SampleInterval};
@@ -114,9 +114,9 @@ impl Heir {
             for (row, incarnation) in find_retired_peers(own, &state) {
                 self.update_handover(&row.id, |handover| {
                     if handover.incarnation != incarnation {
-                        *handover = Handover {
+                        *handover = HandoverProgress {
                             incarnation,
-                            ..Handover::default()
+                            ..HandoverProgress::default()
                         };
                     }
                 });
@@ -130,7 +130,7 @@ impl Heir {
         }
     }
 
-    fn update_handover<T>(&self, peer: &PeerId, change: impl FnOnce(&mut Handover) -> T) -> T {
+    fn update_handover<T>(&self, peer: &PeerId, change: impl FnOnce(&mut HandoverProgress) -> T) -> T {
         let mut handovers = sys::lock(&self.keeper.disk.archive.handovers);
         change(handovers.entry(peer.clone()).or_default())
     }

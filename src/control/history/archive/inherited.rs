@@ -31,7 +31,7 @@ const TIDY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time without new records after which the peer of a store counts as gone, in milliseconds.
 const ENDED_AFTER_MS: u64 = 300_000;
 
-/// What is known about the records in an inherited store.
+/// The saved facts about the records in an inherited store.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub(super) struct StoreNote {
     #[serde(flatten)]

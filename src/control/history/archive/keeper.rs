@@ -21,7 +21,7 @@ use super::directory::{DirectoryRequest, KnownStore, KnownStores, StoreName, sto
 use crate::history::db::DbError;
 use crate::history::handle::{DiskHistory, History};
 use crate::history::metrics::State as WriterState;
-use crate::history::query::{HistoryKind, HistoryQuery, HistoryResponse, HistoryScope, ScopedQuery};
+use crate::history::query::{HistoryKind, HistoryQuery, HistoryResponse, ScopedQuery, StoreScope};
 use crate::history::timeline::LATE_MS;
 use crate::problems::Now;
 
@@ -116,7 +116,7 @@ pub(super) struct Keeper {
 
 /// The copying from one living store.
 #[derive(Default)]
-struct Source {
+struct CopySource {
     is_being_copied: bool,
     /// True if this peer has what the other one knows of stores that are gone.
     has_directory: bool,
@@ -125,7 +125,7 @@ struct Source {
 
 impl Keeper {
     pub(super) async fn run(self) {
-        let mut sources: BTreeMap<StoreName, Source> = BTreeMap::new();
+        let mut sources: BTreeMap<StoreName, CopySource> = BTreeMap::new();
         let mut copies = JoinSet::new();
         let mut saves_at = sys::now();
 
@@ -192,7 +192,7 @@ impl Keeper {
     fn start_due_copies(
         &self,
         living: &BTreeMap<StoreName, &PeerRow>,
-        sources: &mut BTreeMap<StoreName, Source>,
+        sources: &mut BTreeMap<StoreName, CopySource>,
         copies: &mut JoinSet<(StoreName, Duration, bool)>,
         now: Instant,
     ) {
@@ -283,7 +283,7 @@ impl Keeper {
                 limit: EVENTS_PER_REQUEST,
                 ..HistoryQuery::all_samples(from_ms..u64::MAX)
             },
-            scope: HistoryScope::ChangedSince(copied),
+            scope: StoreScope::ChangedSince(copied),
         };
 
         loop {
@@ -298,7 +298,7 @@ impl Keeper {
             }
 
             let Some(next) = page.next else { return Ok(()) };
-            request.scope = HistoryScope::WithCopies;
+            request.scope = StoreScope::WithCopies;
             request.query.from_ms = next.at_ms;
             request.query.after = Some(next);
         }

@@ -32,7 +32,9 @@ use tokio::time::sleep;
 
 use self::changes::ChangeLog;
 pub(super) use self::copies::is_key_of_copy;
-pub use self::directory::{Directory, DirectoryRequest, Handover, KnownStores, PastSources, StoreName, store_of};
+pub use self::directory::{
+    DirectoryRequest, HandoverProgress, KnownStores, PastSources, StoreDirectory, StoreName, store_of,
+};
 use self::heir::Heir;
 pub use self::heir::RecordsRequest;
 use self::inherited::InheritedStores;
@@ -47,14 +49,14 @@ const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout of a request of a keeper or an heir. Nobody waits for these, and the line may be slow.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a peer has and knows of the histories of other peers.
+/// The samples that a peer has inherited, and its knowledge of the histories of other peers.
 #[derive(Debug)]
 pub(super) struct Archive {
     pub(super) inherited: InheritedStores,
     changes: watch::Sender<ChangeLog>,
     known: Mutex<KnownStores>,
     /// The progress with each retired peer whose heir this one is.
-    handovers: Mutex<BTreeMap<PeerId, Handover>>,
+    handovers: Mutex<BTreeMap<PeerId, HandoverProgress>>,
 }
 
 impl Archive {
@@ -82,14 +84,14 @@ impl Archive {
 
 impl History {
     /// Returns the stores that this peer has or knows of.
-    pub async fn directory(&self) -> Directory {
+    pub async fn directory(&self) -> StoreDirectory {
         let Some(disk) = &self.disk else {
-            return Directory::default();
+            return StoreDirectory::default();
         };
         let listed_disk = Arc::clone(disk);
         let inherited = spawn_blocking(move || listed_disk.archive.inherited.list()).await;
 
-        Directory {
+        StoreDirectory {
             own: Some(self.name.clone()),
             inherited: inherited.unwrap_or_default(),
             known: sys::lock(&disk.archive.known).clone(),
