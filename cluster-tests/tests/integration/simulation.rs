@@ -223,7 +223,7 @@ fn unused_peers_with_the_same_seeds_form_one_cluster_and_lose_no_catalog() {
 
 #[test]
 fn any_seeds_found_a_cluster_and_no_copy_or_retirement_loses_a_change() {
-    for seed in seeds(&Vec::from_iter(1..=16), 2_000) {
+    for seed in seeds(&Vec::from_iter((1..=16).chain([83, 601_802])), 2_000) {
         assert_simulation(&format!("--seed {seed} --scenario machine-changes"));
     }
 }

@@ -145,6 +145,10 @@ impl Operation for RetirePeer {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let by = call.author()?;
         let handles = &call.handles;
+        let incarnation = handles.cluster.as_ref().map_or(0, |cluster| cluster.incarnation);
+        let retirements = Retirements::new(handles.shared_entries.clone(), incarnation);
+        retirements.catch_up().await;
+
         let RetirementPlan {
             mut response,
             retirement,
@@ -161,8 +165,6 @@ impl Operation for RetirePeer {
             ));
         }
 
-        let incarnation = handles.cluster.as_ref().map_or(0, |cluster| cluster.incarnation);
-        let retirements = Retirements::new(handles.shared_entries.clone(), incarnation);
         // A peer that this does not reach gets the entry when it is back.
         retirements.retire(&response.peer, &retirement, by.as_str()).await;
         response.retired = true;

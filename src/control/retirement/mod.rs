@@ -39,14 +39,19 @@ impl Retirements {
         })
     }
 
+    /// Exchanges the shared entries with all peers. Another one may have begun a retirement, whose record a new one must
+    /// not replace. And the peer that goes may have users or certificates that have not spread yet.
+    pub async fn catch_up(&self) {
+        self.entries.exchange_with_all().await;
+        self.publish();
+    }
+
     /// Retires a peer, or changes its retirement. `by` is the user who asks for it.
     pub async fn retire(&self, peer: &PeerId, retirement: &Retirement, by: &str) -> Delivery {
         let context = self.entries.context();
         let is_new = !context.state.load().is_retired(peer);
         let now_ms = sys::wall_now_ms();
 
-        // The peer may have users or certificates that have not spread yet.
-        self.entries.exchange_with_all().await;
         let value = serde_json::to_string(retirement).unwrap_or_default();
         let name = format!("{RETIRED_PREFIX}{peer}");
         let change = EntryChange::new(name, value, EntryScope::Public, now_ms + KEPT_FOR_MS);
