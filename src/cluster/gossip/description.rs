@@ -35,6 +35,8 @@ pub struct HistoryMark {
     pub changed: u64,
     /// Number of other peers whose samples it has inherited.
     pub inherited: usize,
+    /// The last time before this start at which its data folder was in use, give or take some minutes; 0: not known.
+    pub resumed_from_ms: u64,
 }
 
 /// The value of the key `about`. Readers ignore fields that they do not know, so a new field only needs a default.

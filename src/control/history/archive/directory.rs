@@ -17,6 +17,10 @@ pub(super) const STORES_MAX: usize = 512;
 /// Time by which an heir may be behind the end of its peer, in milliseconds. No more is lost then than at any stop: the
 /// last interval.
 const HEIR_DELAY_MS: u64 = 15_000;
+/// Time by which the saved stores of a peer may be older than its stop, in milliseconds. They are saved every five minutes.
+const RESUMED_SLACK_MS: u64 = 360_000;
+/// The difference between the clocks of peers that the history tolerates, in milliseconds.
+const CLOCK_DIFFERENCE_MAX_MS: u64 = 10_000;
 
 /// The name of the history that one peer has written on one disk.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -51,6 +55,18 @@ pub(super) struct KnownStore {
     pub(super) changed: u64,
     /// The mark up to which the peer that knows this has its events; 0: it has none.
     pub(super) copied: u64,
+    /// The time for which it lacks samples, because its data folder was restored from a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) gap: Option<Range<u64>>,
+}
+
+impl KnownStore {
+    /// Returns the time in which the peer was seen to run before `started_ms`, and of which its folder knows nothing.
+    pub(super) fn find_gap(&self, resumed_from_ms: u64, started_ms: u64) -> Option<Range<u64>> {
+        let is_of_earlier_run = self.seen_ms + CLOCK_DIFFERENCE_MAX_MS < started_ms;
+        let is_folder_older = resumed_from_ms > 0 && resumed_from_ms + RESUMED_SLACK_MS < self.seen_ms;
+        (is_of_earlier_run && is_folder_older).then_some(resumed_from_ms..self.seen_ms)
+    }
 }
 
 /// The stores of other peers, present and past.
@@ -71,6 +87,13 @@ impl KnownStores {
         store.seen_ms = store.seen_ms.max(news.seen_ms);
         store.changed = store.changed.max(news.changed);
         store.copied = store.copied.max(news.copied);
+        let gaps = store.gap.take().into_iter().chain(news.gap);
+        store.gap = gaps.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
+    }
+
+    /// Returns the last time at which any of their peers was known to run; 0 if there are none.
+    pub(super) fn last_seen_ms(&self) -> u64 {
+        self.0.iter().map(|store| store.seen_ms).max().unwrap_or(0)
     }
 
     /// Adds all that another peer knows. That claims its copies too, so the caller must have its events.
@@ -178,6 +201,13 @@ impl PastSources {
         for (_, directory) in directories {
             known.add_all(directory.known.clone());
         }
+        let has_gap = |store: &&KnownStore| store.gap.clone().is_some_and(is_in_range);
+        let with_gaps: Vec<PeerId> = known
+            .0
+            .iter()
+            .filter(has_gap)
+            .map(|store| store.name.peer.clone())
+            .collect();
         known.0.retain(|store| !answered.contains(&store.name));
 
         let mut sources = Self::default();
@@ -191,6 +221,7 @@ impl PastSources {
             return sources;
         }
 
+        sources.lost.extend(with_gaps);
         let holders = find_best_holders(directories);
         for (&name, &(store, holder)) in holders.iter().filter(|(name, _)| !answered.contains(**name)) {
             if is_in_range(name.since_ms..store.until_ms) {
@@ -248,6 +279,7 @@ mod tests {
             seen_ms: 20 * MINUTE_MS,
             changed: 18 * MINUTE_MS,
             copied: copied_minute * MINUTE_MS,
+            gap: None,
         };
         let inherited = inherited_minute.map(|minute| InheritedStore::new(old(), minute * MINUTE_MS));
         let directory = StoreDirectory {
@@ -297,6 +329,29 @@ mod tests {
 
         assert_eq!(find(SAMPLES, 0..30, &directories), ("heir".to_owned(), true));
         assert_eq!(find(SAMPLES, 15..30, &directories), ("heir".to_owned(), false));
+    }
+
+    #[test]
+    fn the_samples_since_a_restored_snapshot_are_named_as_lost_although_their_peer_answers() {
+        let (observer, mut seen) = directory("a", 18, None);
+        let store = &mut seen.known.0[0];
+        let gap = |resumed_minute: u64, started_ms| store.find_gap(resumed_minute * MINUTE_MS, started_ms);
+        assert_eq!(gap(15, 90 * MINUTE_MS), None, "an ordinary start after a long pause");
+        assert_eq!(gap(0, 90 * MINUTE_MS), None, "the first start of this version");
+        assert_eq!(
+            gap(11, 20 * MINUTE_MS + 5_000),
+            None,
+            "the new run was seen, by another clock"
+        );
+        store.gap = gap(11, 21 * MINUTE_MS);
+        assert_eq!(store.gap, Some(11 * MINUTE_MS..20 * MINUTE_MS));
+
+        let directories = [(observer, seen)];
+        for (minutes, is_lost) in [(0..11, false), (12..13, true), (21..30, false)] {
+            let query = HistoryQuery::all_samples(minutes.start * MINUTE_MS..minutes.end * MINUTE_MS);
+            let sources = PastSources::find(&query, &BTreeSet::from([old()]), &directories);
+            assert_eq!(sources.lost.contains(&old().peer), is_lost, "{minutes:?}");
+        }
     }
 
     #[test]

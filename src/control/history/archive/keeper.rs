@@ -173,7 +173,13 @@ impl Keeper {
             let changed = row.history.map_or(1, |mark| mark.changed);
             // Its last events are about its own end, which the other peers record too.
             let is_going = row.leaving || state.is_retired(&row.id);
+            let resumed_from_ms = row.history.map_or(0, |mark| mark.resumed_from_ms);
+            // Incarnations are times of starts.
+            let gap = known
+                .get(&name)
+                .and_then(|store| store.find_gap(resumed_from_ms, row.incarnation));
             known.add(KnownStore {
+                gap,
                 name,
                 seen_ms: now.ms_at(row.heard),
                 changed: if is_going { 0 } else { changed },
@@ -266,6 +272,7 @@ impl Keeper {
             seen_ms: Now::read().ms_at(row.heard),
             changed: 0,
             copied: mark,
+            gap: None,
         });
         sys::lock(&self.disk.archive.known).add_all(news);
         Ok(())

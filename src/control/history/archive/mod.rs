@@ -111,6 +111,7 @@ impl History {
         let Some(disk) = &self.disk else { return children };
 
         let (saved, to_save) = watch::channel(Arc::new(known.clone()));
+        let resumed_from_ms = known.last_seen_ms();
         *sys::lock(&disk.archive.known) = known;
         let keeper = Keeper {
             context: catalog.context().clone(),
@@ -127,7 +128,7 @@ impl History {
             KNOWN_STORES.child("histories-file", folder, to_save),
             ChildSpec::task(
                 "history-marks",
-                (self.clone(), catalog.context().clone()),
+                (self.clone(), catalog.context().clone(), resumed_from_ms),
                 announce_changes,
             ),
             ChildSpec::task("history-copies", keeper, Keeper::run),
@@ -138,7 +139,7 @@ impl History {
 }
 
 /// Tells the other peers by gossip when this one has new events or has inherited a store.
-async fn announce_changes((history, context): (History, PeerContext)) {
+async fn announce_changes((history, context, resumed_from_ms): (History, PeerContext, u64)) {
     let Some(disk) = &history.disk else { return };
     let mut changes = disk.archive.changes.subscribe();
 
@@ -148,6 +149,7 @@ async fn announce_changes((history, context): (History, PeerContext)) {
             since_ms: history.name.since_ms,
             changed,
             inherited: history.directory().await.inherited.len(),
+            resumed_from_ms,
         };
         context.state.update(|state| state.report.history = Some(mark));
 
