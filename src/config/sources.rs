@@ -73,6 +73,9 @@ pub struct SettingsFlags {
     /// UDP address to listen on for other peers; overrides cluster.listen
     #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     pub cluster_listen: Option<String>,
+    /// UDP address at which other peers reach this one, such as behind NAT; overrides cluster.advertise
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
+    pub advertise: Option<String>,
     /// Peers to contact first, separated by commas: 10.0.0.1:7940,10.0.0.2:7940; overrides cluster.seeds
     #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESSES"))]
     pub seeds: Option<String>,
@@ -95,6 +98,7 @@ impl SettingsFlags {
             ("api", "listen") => ("--api-listen", &self.api_listen),
             ("log", "level") => ("--log-level", &self.log_level),
             ("cluster", "listen") => ("--cluster-listen", &self.cluster_listen),
+            ("cluster", "advertise") => ("--advertise", &self.advertise),
             ("cluster", "seeds") => ("--seeds", &self.seeds),
             ("cluster", "preset") => ("--preset", &self.preset),
             ("cluster", "key_file") => ("--key-file", &self.key_file),
