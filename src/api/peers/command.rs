@@ -56,6 +56,9 @@ fn format_state(peer: &PeerResponse) -> String {
     if peer.transient {
         text += ", transient";
     }
+    if peer.retired {
+        text += ", retired";
+    }
     if peer.leaving {
         text += ", leaving";
     }

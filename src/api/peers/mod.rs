@@ -79,6 +79,9 @@ pub(crate) struct PeerResponse {
     pub(crate) transient: bool,
     /// True while it shuts down.
     pub(crate) leaving: bool,
+    /// True if it is retired, so that its machine may go.
+    #[serde(default)]
+    pub(crate) retired: bool,
     /// True if its health votes do not count, because they contradict most other peers.
     pub(crate) doubtful: bool,
     /// The revision of the catalog that it uses; `null` if it uses its settings file, or if unknown.
@@ -162,7 +165,8 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let trunks = handles.trunk_statuses();
 
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
-    for row in handles.state().peers.iter() {
+    let state = handles.state();
+    for row in state.peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
         let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
         let paths = trunks
@@ -171,6 +175,7 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
             .map(PathResponse::from_status)
             .collect();
         peers.push(PeerResponse {
+            retired: state.is_retired(&row.id),
             catalog_version,
             paths,
             ..known_peer(row, link, doubtful(&row.id), now)
@@ -211,6 +216,7 @@ fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool)
         incarnation: cluster.map(|cluster| cluster.incarnation),
         transient: handles.data_folder.is_none(),
         leaving: handles.readiness.check() == Err(crate::peer::NotReadyError::Draining),
+        retired: handles.state().is_retired(&handles.id),
         doubtful,
         catalog_version: handles.catalog.applied().last_change_number(),
         last_heard_ms: None,
@@ -233,6 +239,7 @@ fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Insta
         incarnation: Some(row.incarnation),
         transient: row.is_transient,
         leaving: row.leaving,
+        retired: false,
         doubtful,
         catalog_version: None,
         last_heard_ms: Some(whole_ms(now.saturating_duration_since(row.heard))),
@@ -261,6 +268,7 @@ fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
         incarnation: None,
         transient: false,
         leaving: false,
+        retired: false,
         doubtful: false,
         catalog_version: None,
         last_heard_ms: Some(whole_ms(now.saturating_duration_since(refusal.last))),

@@ -72,6 +72,7 @@ impl PeerResponse {
     pub(crate) fn class_symbol_word(&self) -> (&'static str, &'static str, String) {
         match self.state.as_str() {
             "alive" if self.leaving => ("warning", "!", "shutting down".to_owned()),
+            "alive" if self.retired => ("warning", "!", "retired".to_owned()),
             "alive" => ("ok", "\u{2713}", "alive".to_owned()),
             "suspect" => ("warning", "?", "suspect".to_owned()),
             state => ("critical", "\u{2715}", replace_underscores(state)),

@@ -152,10 +152,16 @@ impl<'a> Retiring<'a> {
         };
         let begun = self.api.call(&marking).await?.read()?;
 
+        if !begun.steps.is_empty() {
+            report_progress("If this command is interrupted, run it again.");
+        }
+
         let mut skipped = Vec::new();
         for step in &begun.steps {
             match self.take_step(step).await {
                 Ok(()) => {}
+                // Another command has taken the step at the same time.
+                Err(_) if !has_step(&self.read_plan().await?, step) => {}
                 // Without these steps, the cluster could lose its majority with the machine.
                 Err(error) if !self.force || is_about_vote(step) => {
                     let or_force = if is_about_vote(step) {

@@ -6,6 +6,7 @@ mod followed_file;
 mod local_accounts;
 mod machine;
 mod recovery;
+mod retirement;
 mod shared_settings;
 
 use std::io::copy;

@@ -78,18 +78,22 @@ impl Fleet {
 
     /// Starts the peer of a machine, with the private addresses of these machines as its seeds.
     pub(super) fn start(&mut self, machine: usize, seeds: &[usize]) {
-        let id = id_of(machine);
+        self.start_as(machine, &id_of(machine), seeds);
+    }
+
+    /// Like [`Fleet::start`], with any id.
+    pub(super) fn start_as(&mut self, machine: usize, id: &str, seeds: &[usize]) {
         let seeds: Vec<String> = seeds
             .iter()
             .map(|seed| self.host(*seed).address().to_string())
             .collect();
         let mut spawn = self
             .host(machine)
-            .spawn(&id, &binary::evenkeel(), Signal::KILL)
+            .spawn(id_of(machine), &binary::evenkeel(), Signal::KILL)
             .args([
                 "run",
                 "--id",
-                &id,
+                id,
                 "--region",
                 REGIONS[machine % 3],
                 "--preset",
@@ -106,7 +110,7 @@ impl Fleet {
             .arg("--key-file")
             .arg(self.path("cluster.key"))
             .arg("--data-dir")
-            .arg(self.path(&id));
+            .arg(self.path(&id_of(machine)));
         for (name, value) in &self.variables {
             spawn = spawn.env(name, value);
         }

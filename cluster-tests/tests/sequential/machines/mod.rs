@@ -5,6 +5,8 @@ mod fleet;
 mod replacement;
 mod size;
 
+use std::process::Command;
+
 use cluster_tests::node::TestNode;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{wait_for, wait_until};
@@ -73,5 +75,33 @@ fn health_begins_with_the_region_that_is_down() {
             first_line.contains("Region ap is down: it has 1 peer and 1 node"),
             "{health}"
         );
+    });
+}
+
+#[test]
+#[ignore = "system: needs root"]
+fn the_clone_of_an_only_elector_does_not_lead_and_the_original_goes_on() {
+    run_beside_others(|| {
+        let mut fleet = Fleet::new(3, "lan");
+        (0..2).for_each(|machine| fleet.start(machine, &[0]));
+        fleet.wait_for_leader();
+        fleet.peers.remove(&0);
+        let mut copy = Command::new("cp");
+        copy.arg("-a").args(["lb-0", "lb-2"].map(|name| fleet.path(name)));
+        assert!(copy.status().unwrap().success());
+        fleet.start(0, &[0]);
+        fleet.wait_for_leader();
+
+        fleet.start_as(2, "lb-0", &[0]);
+        wait_until("the clone to stand back", || {
+            let status = fleet.json(2, "/api/v1/leader");
+            status["leader"].is_null() && status["waits_for"].to_string().contains("has the same id")
+        });
+        wait_until("the third machine to name the clone", || {
+            let health = fleet.run(1, &["health"]).unwrap_or_else(|printed| printed);
+            health.contains("the machine at 10.77.0.3 is refused")
+        });
+        fleet.apply(1, "[[pool]]\nname = 'later'\n");
+        assert!(fleet.json(2, "/api/v1/leader")["leader"].is_null());
     });
 }

@@ -124,9 +124,11 @@ fn all_seven_machines_are_replaced_under_load_and_the_past_stays() {
         assert_events_are_kept(&events_before, &fleet.json(last, EVENTS));
         assert_samples_are_kept(&fleet, last, clients.kept_requests);
 
-        fleet
+        let rollback = fleet
             .run(last, &["catalog", "rollback", "--yes", &earlier_revision])
             .unwrap();
+        // All revisions since the second `apply` have only changed electors.
+        assert_eq!(rollback.matches("This undoes the work").count(), 1, "{rollback}");
         let pools = fleet.items(last, "/api/v1/pools");
         assert!(pools.iter().any(|pool| pool["name"] == "earlier"), "{pools:?}");
     });

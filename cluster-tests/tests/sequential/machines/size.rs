@@ -134,10 +134,9 @@ fn soak_three_peers_with_10_000_nodes_keep_their_leader_on_busy_cores() {
         let _build: Vec<BusyProcess> = (0..cores).map(|_| BusyProcess::start()).collect();
         pause(Duration::from_secs(600));
 
-        report::figure(
-            "nodes by their verdict",
-            &fleet.json(leader, "/api/v1/cluster")["nodes"],
-        );
+        let verdicts = &fleet.json(leader, "/api/v1/cluster")["nodes"];
+        report::figure("nodes by their verdict", verdicts);
+        assert_eq!(verdicts["up"], NODES);
         assert_eq!(term(&fleet), first_term);
     });
 }
