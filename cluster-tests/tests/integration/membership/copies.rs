@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use cluster_tests::wait::wait_until;
+use serde_json::Value;
 
 use super::machine::Machine;
 use super::{APPLIED, THREE, served, site, wait_served};
@@ -85,12 +86,16 @@ fn a_restored_snapshot_elects_nobody_with_a_peer_that_lacks_the_last_change() {
     // The second peer has heard of the later state of the third, and then misses a change.
     wait_served(&second, "/new");
     wait_until("the memory of the second peer", || {
-        let remembered = |machine: &Machine| fs::read_to_string(machine.path("data/election/remembered.json"));
-        let runs = |machine: &Machine| {
-            let marks: serde_json::Value = serde_json::from_str(&remembered(machine).ok()?).ok()?;
-            Some(marks["lb-3"].to_string())
+        let read = |machine: &Machine, name: &str| -> Value {
+            let json = fs::read(machine.path("data/election").join(name)).unwrap_or_default();
+            serde_json::from_slice(&json).unwrap_or_default()
         };
-        runs(&second).is_some() && runs(&second) == runs(&first)
+        let origin = read(&third, "origin.json");
+        let present_run = origin["lineage"]
+            .as_array()
+            .and_then(|runs| runs.last())
+            .expect("a run");
+        read(&second, "remembered.json")["lb-3"][1]["run"] == present_run["run"]
     });
     second.kill();
     wait_until("a leader", || {

@@ -89,10 +89,16 @@ impl CopyCheck {
     }
 
     fn remember(&mut self, peer: &PeerId, cluster: ClusterId, mark: RunMark, now: Instant) {
-        if self.remembered.insert(peer.clone(), (cluster, mark)) == Some((cluster, mark)) {
+        let before = self.remembered.insert(peer.clone(), (cluster, mark));
+        if before == Some((cluster, mark)) {
             return;
         }
-        self.save_at.get_or_insert(now + SAVE_DELAY);
+        // A new run is rare, and outdates every snapshot of the stopped machine.
+        if before.is_some_and(|(_, before)| before.run == mark.run) {
+            self.save_at.get_or_insert(now + SAVE_DELAY);
+        } else {
+            self.save_at = Some(now);
+        }
 
         if self.remembered.len() > PEERS_MAX {
             let oldest = self.remembered.iter().min_by_key(|(_, (_, mark))| mark.run);
