@@ -20,6 +20,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::WriterWithoutPrimary => "a listener has no PostgreSQL primary",
         Code::PoolWithoutTls => "the settings lack the [[tls]] of a pool",
         Code::DiskFailing => "the disk cannot be written",
+        Code::IdTaken => "a second machine with the id of a running peer is refused",
         Code::LinkImpossible => "an address or the MTU of a path prevents connections to other peers",
         Code::DataFolderCopied => "the data folder is a copy, and the catalog of the cluster has not arrived",
         Code::ElectorRenamed => "the data folder is that of a missing elector, which may have been renamed",
@@ -63,7 +64,6 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         | Code::FewElectors
         | Code::PresetUnsuitable
         | Code::VotesLost
-        | Code::IdTaken
         | Code::PeersOutdated
         | Code::NodesFull
         | Code::NodesDraining

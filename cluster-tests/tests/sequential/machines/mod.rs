@@ -99,7 +99,7 @@ fn the_clone_of_an_only_elector_does_not_lead_and_the_original_goes_on() {
         });
         wait_until("the third machine to name the clone", || {
             let health = fleet.run(1, &["health"]).unwrap_or_else(|printed| printed);
-            health.contains("the machine at 10.77.0.3 is refused")
+            health.contains("with the id of a running peer is refused: lb-0") || health.contains("10.77.0.3 is refused")
         });
         fleet.apply(1, "[[pool]]\nname = 'later'\n");
         assert!(fleet.json(2, "/api/v1/leader")["leader"].is_null());
