@@ -8,6 +8,7 @@
 //! `partners.rs` with whom it exchanges that, and `quiet.rs` toward whom it uses slower timers.
 
 mod announcer;
+mod compression;
 mod connection_counts;
 mod description;
 mod exact_values;

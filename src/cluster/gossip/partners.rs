@@ -3,7 +3,7 @@
 //! In each round, chitchat proposes up to three living peers and sometimes a seed. The first message of an exchange is
 //! the same for every receiver, so it can be left out, or sent to a partner that needs it more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -27,12 +27,14 @@ pub(super) enum Pace {
     Unlinked,
 }
 
-/// The facts about the living peers that decide who begins exchanges, and how often.
+/// The facts about the living peers that decide who begins exchanges, how often, and in which form.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(super) struct Paces {
     pub(super) by_address: BTreeMap<SocketAddr, Pace>,
     /// The address of the leader, which may be this peer.
     pub(super) leader: Option<SocketAddr>,
+    /// The addresses of the linked peers that read compressed messages. Those of version 0.3 do not.
+    pub(super) decompressing: BTreeSet<SocketAddr>,
 }
 
 /// A hash of the versions in a digest. Two peers with equal hashes have only heartbeats to tell each other.
@@ -208,6 +210,7 @@ mod tests {
     fn partners_of_host_five(paces: &[(u8, Pace)], now: Instant) -> Partners {
         let mut partners = Partners::new(host(5), GossipTiming::from_preset(Preset::Lan), now);
         let paces = Paces {
+            decompressing: BTreeSet::new(),
             by_address: paces.iter().map(|&(number, pace)| (host(number), pace)).collect(),
             leader: None,
         };

@@ -27,6 +27,7 @@ use evenkeel_core::model::ClusterName;
 use evenkeel_core::sys;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
+use super::compression::MessageCompression;
 use super::guard::{MessageFilter, is_empty_ack, versions_of_request};
 use super::metrics::GossipCounters;
 use super::partners::{Paces, Partners, VersionsHash};
@@ -54,6 +55,7 @@ struct LinkSocket {
     inbox: OwnedMutexGuard<mpsc::Receiver<ReceivedMessage>>,
     counts: Arc<GossipCounters>,
     budget: Budget,
+    compression: MessageCompression,
     guard: MessageFilter,
     rounds: RoundLimiter,
     paces: Arc<ArcSwap<Paces>>,
@@ -74,6 +76,7 @@ impl Transport for LinkTransport {
             inbox: Arc::clone(&self.inbox).lock_owned().await,
             counts: Arc::clone(&self.counts),
             budget: Budget::new(self.timing.bytes_per_second, now),
+            compression: MessageCompression::new()?,
             rounds: RoundLimiter::new(now),
             paces: Arc::clone(&self.paces),
             partners: Partners::new(self.own.gossip_advertise_addr, self.timing, now),
@@ -113,11 +116,16 @@ impl Socket for LinkSocket {
         }
 
         loop {
-            let Some(received) = self.inbox.recv().await else {
+            let Some(mut received) = self.inbox.recv().await else {
                 // The link is closed, so this peer is about to stop.
                 return std::future::pending().await;
             };
             self.counts.count_received(received.bytes.len());
+            let Ok(bytes) = self.compression.decompress(received.bytes) else {
+                self.counts.count_unreadable_message();
+                continue;
+            };
+            received.bytes = bytes;
 
             if let Some(message) = self.filter_and_decode(&received) {
                 if let Some(versions) = versions_of_request(&received.bytes) {
@@ -159,7 +167,12 @@ impl LinkSocket {
         }
     }
 
-    fn enqueue(&self, to: MessageTarget, message: Bytes) {
+    fn enqueue(&mut self, to: MessageTarget, mut message: Bytes) {
+        if let MessageTarget::Address(address) | MessageTarget::AddressDialedOnce(address) = &to
+            && self.paces.load().decompressing.contains(address)
+        {
+            message = self.compression.compress(message);
+        }
         self.counts.count_sent(message.len());
         self.link.send(to, Channel::Gossip, message);
     }

@@ -41,6 +41,7 @@ use crate::part::{Inbox, Part, Step};
 use crate::state::State;
 use crate::supervise::ChildSpec;
 use crate::wire::RejectReason;
+use crate::wire::SoftwareVersion;
 
 /// Minimum time between two reads of the gossip state. With many peers, something always changes.
 const READ_PAUSE: Duration = Duration::from_millis(40);
@@ -114,6 +115,8 @@ struct Gossip {
     paces: Arc<ArcSwap<Paces>>,
     /// The peers whose links were up at the last tick.
     linked: BTreeSet<PeerId>,
+    /// The addresses of those of them that read compressed messages.
+    decompressing: BTreeSet<SocketAddr>,
     /// Further addresses of these peers.
     aliases: Vec<(SocketAddr, PeerId)>,
     /// The links that have slower timers than the preset; `None` until the link was told.
@@ -187,6 +190,7 @@ impl Part for Gossip {
             deserted: transport.deserted,
             paces: transport.paces,
             linked: BTreeSet::new(),
+            decompressing: BTreeSet::new(),
             aliases: Vec::new(),
             link_timings: None,
             names: NameResolver::from_system_files(),
@@ -395,6 +399,7 @@ impl Gossip {
 
         self.aliases = links.aliases;
         self.linked.clear();
+        self.decompressing.clear();
         for link in links.peers {
             membership.update_received_datagrams(&link.id, link.datagrams_received, now);
             let is_up = link.state == LinkState::Up;
@@ -408,6 +413,9 @@ impl Gossip {
             if is_of_other_cluster || is_gone_for_good {
                 self.setup.link.forget(&link.id);
             } else if is_up {
+                if !SoftwareVersion::is_previous_release(&link.software) {
+                    self.decompressing.insert(link.address);
+                }
                 self.linked.insert(link.id);
             }
         }

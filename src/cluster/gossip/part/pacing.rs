@@ -24,7 +24,10 @@ impl Gossip {
         let has_urgent_news = state.report.is_restarting || state.report.is_leaving;
 
         let mut wan_peers = BTreeSet::new();
-        let mut paces = Paces::default();
+        let mut paces = Paces {
+            decompressing: self.decompressing.clone(),
+            ..Paces::default()
+        };
         if state.leader() == Some(&self.context.own.id) {
             paces.leader = Some(self.own.gossip_advertise_addr);
         }
