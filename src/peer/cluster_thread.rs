@@ -40,9 +40,11 @@ impl ClusterThread {
             return Ok((simulated, start_supervisor(board).await?));
         }
 
-        let cluster = RuntimeThread::start("cluster")?;
+        let cluster = RuntimeThread::start("cluster", sys::RaisedPriority::Heartbeats)?;
         let may_vote = settings.cluster.is_some() && !settings.is_transient();
-        let checks = may_vote.then(|| RuntimeThread::start("checks")).transpose()?;
+        let checks = may_vote
+            .then(|| RuntimeThread::start("checks", sys::RaisedPriority::Checks))
+            .transpose()?;
 
         let supervisor = match cluster.runtime.spawn(start_supervisor(board)).await {
             Ok(started) => started?,
@@ -85,7 +87,7 @@ struct RuntimeThread {
 }
 
 impl RuntimeThread {
-    fn start(name: &str) -> Result<Self, PeerStartError> {
+    fn start(name: &str, priority: sys::RaisedPriority) -> Result<Self, PeerStartError> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .on_thread_start(sys::reset_priority)
@@ -96,7 +98,7 @@ impl RuntimeThread {
         let (alive, stop_requested) = oneshot::channel::<()>();
         let (end_guard, has_ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            sys::raise_priority();
+            sys::raise_priority(priority);
             let _ = runtime.block_on(stop_requested);
             drop(runtime);
             drop(end_guard);

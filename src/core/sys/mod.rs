@@ -65,7 +65,7 @@ pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;
 pub use own_process::ProcessUsage;
 pub use packet_filter::{PacketWord, keep_packets, pause_connections};
-pub use priority::{allow_raised_priority, raise_priority, reset_priority, spawn_thread};
+pub use priority::{RaisedPriority, allow_raised_priority, raise_priority, reset_priority, spawn_thread};
 pub use process_messages::{
     FILES_PER_MESSAGE_MAX, ProcessMessage, create_message_channel, is_message_channel, receive_message, send_message,
 };
