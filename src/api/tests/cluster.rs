@@ -174,25 +174,25 @@ async fn peers_have_the_expected_json() {
         "catalog_version": null, "last_heard_ms": "lately",
         "link": {"state": "up", "since_ms": "lately", "rtt_ms": 1.25, "bytes_sent": 10, "bytes_received": 20,
                  "messages_dropped": 2},
-        "paths": [], "refused": null, "transient": false
+        "paths": [], "refused": null, "transient": false, "retired": false
     });
     let waw = json!({
         "id": "waw-1", "region": "eu-west", "state": "dead", "this": false, "addresses": ["10.0.0.2:7940"],
         "api": "127.0.0.1:8080", "software": "evenkeel 0.1.0", "incarnation": 7, "leaving": false, "doubtful": false,
         "catalog_version": null, "last_heard_ms": "lately", "link": null, "paths": [], "refused": null,
-        "transient": false
+        "transient": false, "retired": false
     });
     let expected = json!({
         "items": [
             {"id": null, "region": null, "state": "refused", "this": false, "addresses": ["10.0.0.9:5000"], "api": null,
              "software": null, "incarnation": null, "leaving": false, "doubtful": false, "catalog_version": null,
-             "last_heard_ms": "lately", "link": null, "paths": [], "transient": false,
+             "last_heard_ms": "lately", "link": null, "paths": [], "transient": false, "retired": false,
              "refused": {"reason": "wrong_key", "hint": RejectReason::WrongKey.hint(), "by": "this", "count": 3,
                          "last_ms_ago": "lately"}},
             {"id": "ams-1", "region": "default", "state": "alive", "this": true, "addresses": ["10.0.0.1:7940"],
              "api": "127.0.0.1:8080", "software": own, "incarnation": 3, "leaving": false, "doubtful": false,
              "catalog_version": null, "last_heard_ms": null, "link": null, "paths": [], "refused": null,
-             "transient": false},
+             "transient": false, "retired": false},
             fra, waw,
         ],
         "next": null, "as_of": "now", "missing_peers": ["waw-1"]
