@@ -52,7 +52,7 @@ pub(super) struct DataPlane {
     pub(super) has_floating_addresses: Arc<AtomicBool>,
     /// The floating addresses that another peer has just taken.
     pub(super) moved_addresses: watch::Sender<Vec<IpAddr>>,
-    running: Arc<watch::Sender<usize>>,
+    running: Arc<watch::Sender<Vec<usize>>>,
     relieved: Arc<watch::Sender<usize>>,
 }
 
@@ -114,7 +114,7 @@ impl DataPlane {
             phase: watch::Sender::new(TrafficPhase::Starting),
             has_floating_addresses: Arc::new(AtomicBool::new(!settings.addresses.is_empty())),
             moved_addresses: watch::Sender::default(),
-            running: Arc::new(watch::Sender::new(0)),
+            running: Arc::default(),
             relieved: Arc::new(watch::Sender::new(0)),
         };
         plane.geo.set(settings.geo.clone());
@@ -268,7 +268,7 @@ impl DataPlane {
 
     async fn wait_workers_ended(&self, within: Duration) -> bool {
         let mut running = self.running.subscribe();
-        let ended = running.wait_for(|count| *count == 0);
+        let ended = running.wait_for(Vec::is_empty);
         timeout(within, ended).await.is_ok()
     }
 }

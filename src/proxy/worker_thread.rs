@@ -7,9 +7,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use evenkeel_core::sys;
 use evenkeel_core::sys::simulation::is_simulated;
 use tokio::runtime::{Builder, LocalOptions};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{LocalSet, spawn_local};
 
+use super::listen::Listeners;
 use super::worker;
 use super::worker::context::{TrafficPhase, WorkerContext};
 
@@ -23,7 +24,7 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     // Sending a result fails if the returned future was dropped.
     if is_simulated() {
         spawn_local(async move {
-            let running = RunningWorkerGuard::new(index, &shared);
+            let running = RunningWorkerGuard::new(index, &shared.running, &shared.listeners, &shared.phase);
             // The tasks of the worker end with this set, as they do with the runtime of a thread.
             let result = LocalSet::new()
                 .run_until(worker::run(index, shared.clone(), stop_signal))
@@ -33,7 +34,7 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
         });
     } else {
         sys::spawn_thread(&format!("worker-{index}"), move || {
-            let running = RunningWorkerGuard::new(index, &shared);
+            let running = RunningWorkerGuard::new(index, &shared.running, &shared.listeners, &shared.phase);
             let result = catch_unwind(AssertUnwindSafe(|| {
                 run_in_own_runtime(index, shared.clone(), stop_signal)
             }));
@@ -73,27 +74,49 @@ fn run_in_own_runtime(index: usize, shared: WorkerContext, stop_signal: oneshot:
 }
 
 /// Counts a worker as running, and keeps its sockets open, until this guard is dropped.
-struct RunningWorkerGuard<'a> {
+pub(crate) struct RunningWorkerGuard<'a> {
     index: usize,
-    shared: &'a WorkerContext,
+    running: &'a watch::Sender<Vec<usize>>,
+    listeners: &'a watch::Receiver<Listeners>,
+    phase: &'a watch::Receiver<TrafficPhase>,
 }
 
 impl<'a> RunningWorkerGuard<'a> {
-    fn new(index: usize, shared: &'a WorkerContext) -> Self {
-        shared.running.send_modify(|count| *count += 1);
-        Self { index, shared }
+    pub(crate) fn new(
+        index: usize,
+        running: &'a watch::Sender<Vec<usize>>,
+        listeners: &'a watch::Receiver<Listeners>,
+        phase: &'a watch::Receiver<TrafficPhase>,
+    ) -> Self {
+        running.send_modify(|indices| indices.push(index));
+        Self {
+            index,
+            running,
+            listeners,
+            phase,
+        }
     }
 }
 
 impl Drop for RunningWorkerGuard<'_> {
     fn drop(&mut self) {
-        // Closing this worker's sockets makes the kernel give new connections to the other workers. Sockets that are
-        // shared with another process for a handover stay open.
-        if !self.shared.phase.borrow().shares_sockets() {
-            for listener in self.shared.listeners.borrow().iter() {
-                listener.close_worker_sockets(self.index);
+        // Sockets that are shared with another process for a handover stay open.
+        let is_handing_over = self.phase.borrow().shares_sockets();
+        let listeners = self.listeners.borrow().clone();
+
+        // The lock of `running` keeps a successor from starting between the look and the closing.
+        self.running.send_modify(|indices| {
+            if let Some(position) = indices.iter().position(|index| *index == self.index) {
+                indices.swap_remove(position);
             }
-        }
-        self.shared.running.send_modify(|count| *count -= 1);
+            // A thread with many connections may end only after its successor has begun to accept from the same sockets.
+            let has_successor = indices.contains(&self.index);
+            if !is_handing_over && !has_successor {
+                // The kernel then gives new connections to the other workers.
+                for listener in listeners.iter() {
+                    listener.close_worker_sockets(self.index);
+                }
+            }
+        });
     }
 }

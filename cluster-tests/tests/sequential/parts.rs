@@ -134,9 +134,11 @@ fn settings_for(nodes: &[TestNode]) -> Settings {
 /// Makes a node fail its health checks and then pass them again, and waits until traffic follows. This shows that
 /// health checks and routing work.
 fn expect_health_checks_work(node: &TestNode, load: &Load) {
+    // The clients wait while their outcomes are read, so the earlier ones are left out.
+    let earlier_count = load.count();
     let responses = || {
         load.inspect(|outcomes| {
-            outcomes
+            outcomes[earlier_count..]
                 .iter()
                 .filter(|outcome| outcome.node() == Some(node.name()))
                 .count()
@@ -160,7 +162,8 @@ fn expect_health_checks_work(node: &TestNode, load: &Load) {
 fn timed_a_killed_task_is_restarted_while_traffic_continues() {
     run_beside_others(|| {
         const ROUNDS: u64 = 2;
-        let nodes = TestNode::start_many(3);
+        // The nodes take turns, because one that keeps failing its checks stays out for up to a minute.
+        let nodes = TestNode::start_many(30);
         let peer = Embedded::start(&settings_for(&nodes));
         let load = Load::start(&Plan::get(peer.web(), 300));
         wait_until("traffic", || load.count() > 100);
@@ -172,6 +175,7 @@ fn timed_a_killed_task_is_restarted_while_traffic_continues() {
             );
         }
 
+        let mut failing_nodes = nodes.iter().cycle();
         let mut worker_outages: Vec<(Instant, Instant)> = Vec::new();
         let mut fastest = vec![Duration::MAX; tasks.len()];
         for round in 1..=ROUNDS {
@@ -184,7 +188,10 @@ fn timed_a_killed_task_is_restarted_while_traffic_continues() {
                     worker_outages.push((killed_at, sys::now()));
                 }
                 report::line(&format!("{task} was killed and works again after {took:?}"));
-                expect_health_checks_work(&nodes[0], &load);
+                expect_health_checks_work(failing_nodes.next().unwrap(), &load);
+                // The clients of the load keep their connections, and would not notice a closed port.
+                let of_new_client = RawClient::connect(peer.web()).request("GET / HTTP/1.1\r\nHost: test\r\n\r\n");
+                assert_eq!(of_new_client.map(|response| response.status), Ok(200), "{task}");
             }
         }
         for (task, fastest) in tasks.iter().zip(fastest) {

@@ -6,9 +6,12 @@ use evenkeel_core::sys::{self, SettingPath};
 use evenkeel_core::tls::{
     Authorities, ClientCertificates, KeyExchangeGroup, MinTlsVersion, TlsServer, TlsServerSettings,
 };
+use tokio::sync::watch;
 
 use super::*;
 use crate::access_log::AccessLogSettings;
+use crate::worker::context::TrafficPhase;
+use crate::worker_thread::RunningWorkerGuard;
 use crate::{HttpSettings, ListenerTls};
 
 fn listener(name: &str, address: SocketAddr) -> ListenerSettings {
@@ -56,6 +59,25 @@ fn workers_share_one_port_and_can_reopen_their_sockets() {
     );
     bound[0].close();
     assert!(bound[0].get_or_bind_sockets(0).unwrap().is_empty());
+}
+
+#[test]
+fn a_worker_that_ends_after_its_successor_has_started_leaves_the_port_open() {
+    let bound = bind(&[listener("web", free_address())], 1, &[]).unwrap();
+    let accepts = || TcpStream::connect(bound[0].address).is_ok();
+    let running = watch::Sender::default();
+    let (_, listeners) = watch::channel(Arc::clone(&bound));
+    let (_, phase) = watch::channel(TrafficPhase::Serving);
+    let start_worker = || RunningWorkerGuard::new(0, &running, &listeners, &phase);
+
+    let first = start_worker();
+    let successor = start_worker();
+    drop(first);
+    assert!(accepts());
+
+    drop(successor);
+    assert!(!accepts());
+    assert!(running.borrow().is_empty());
 }
 
 #[test]

@@ -69,8 +69,8 @@ pub struct WorkerContext {
     pub limiter: Arc<Limiter>,
     /// The limit of client connections of the process.
     pub cap: Arc<ProcessConnectionLimit>,
-    /// The number of running workers.
-    pub running: Arc<watch::Sender<usize>>,
+    /// The numbers of the running workers. One occurs twice if its worker has restarted before the old thread has ended.
+    pub running: Arc<watch::Sender<Vec<usize>>>,
     /// The number of workers whose connections from before the last announcement of [`TrafficPhase::Finishing`] have
     /// ended.
     pub relieved: Arc<watch::Sender<usize>>,
