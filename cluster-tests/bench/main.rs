@@ -4,6 +4,7 @@
 //! measures every proxy once, in rotating order, so that other activity on the machine affects all proxies equally.
 //! Ratios are computed within a round, and the report shows their median.
 
+mod balance;
 mod bulk_node;
 mod contender;
 mod distance;
@@ -29,6 +30,7 @@ use cluster_tests::nginx::STREAM_MODULE;
 use cluster_tests::{binary, need, report};
 use serde_json::json;
 
+use crate::balance::BalanceScenario;
 use crate::contender::{Contender, Kind};
 use crate::measure::Load;
 use crate::origin::Origin;
@@ -87,6 +89,12 @@ struct Arguments {
     /// Measure only the time that a client waits at a round trip of 50 ms; needs root
     #[arg(long, conflicts_with_all = ["works", "api_reads"])]
     distance: bool,
+    /// Measure only how well nodes are chosen, in these scenarios or in all: equal, costly, slow, failing, overload, database
+    #[arg(long, num_args = 0.., value_delimiter = ',', value_parser = BalanceScenario::parse, conflicts_with_all = ["works", "api_reads", "distance"])]
+    balance: Option<Vec<BalanceScenario>>,
+    /// Write a plot of the scenarios to this file as SVG
+    #[arg(long, requires = "balance")]
+    plot: Option<PathBuf>,
     /// Write every measurement to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
@@ -151,6 +159,12 @@ fn main() -> ExitCode {
     report::line(&machine::text(&machine));
     let json = if arguments.distance {
         json!({ "machine": machine, "distance": distance::run(&arguments, binary.as_deref()) })
+    } else if let Some(scenarios) = &arguments.balance {
+        let (rows, plot) = balance::run(scenarios, &arguments, binary.as_deref());
+        if !write_if_wanted(arguments.plot.as_deref(), &plot) {
+            return ExitCode::FAILURE;
+        }
+        json!({ "machine": machine, "balance": rows })
     } else if let (Some(reads), Some(binary)) = (arguments.api_reads, binary.as_deref()) {
         let origin = Origin::start(LOAD_CORE);
         let Some(found) = readers::run(reads, &arguments, binary, &origin) else {
@@ -170,13 +184,18 @@ fn main() -> ExitCode {
         report::line(&table::summary(&outcomes));
         table::json(&machine, &outcomes)
     };
-    if let Some(file) = &arguments.json
-        && let Err(error) = std::fs::write(file, format!("{json:#}\n"))
-    {
-        report::print_error(&format!("cannot write {}: {error}", file.display()));
+    if !write_if_wanted(arguments.json.as_deref(), &format!("{json:#}\n")) {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Writes a file if there is a path for it. Returns false if that has failed.
+fn write_if_wanted(file: Option<&Path>, content: &str) -> bool {
+    let Some(file) = file else { return true };
+    std::fs::write(file, content)
+        .inspect_err(|error| report::print_error(&format!("cannot write {}: {error}", file.display())))
+        .is_ok()
 }
 
 /// Measures one workload and prints its table; returns `None` if no proxy supports it.
