@@ -339,7 +339,7 @@ fn send_request(plan: &Plan, connection: &mut Option<RawClient>) -> (Result<Resp
         }
         ended => match plan.connect() {
             Ok(raw) => (raw, ended.is_some()),
-            Err(_) => return (Err(ResponseError::Reset), ended.is_some()),
+            Err(error) => return (Err(ResponseError::NotConnected(error.to_string())), ended.is_some()),
         },
     };
     let response = raw.request(&plan.request);

@@ -59,6 +59,8 @@ pub struct Response {
 /// The reason why there is no complete response.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ResponseError {
+    /// No connection was made, for this reason.
+    NotConnected(String),
     /// The connection ended before the first byte.
     Closed,
     /// The connection ended within the head or the body.

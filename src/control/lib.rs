@@ -16,6 +16,7 @@ pub mod health;
 pub mod history;
 pub mod limits;
 pub mod maintenance;
+pub mod pace;
 pub mod problems;
 pub mod purges;
 pub mod retirement;

@@ -27,6 +27,7 @@ use evenkeel_control::health::{
 use evenkeel_control::history::ClusterEventRecorder;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::maintenance::MaintenanceHandle;
+use evenkeel_control::pace::pace_child;
 use evenkeel_control::purges::Purges;
 use evenkeel_control::retirement::Retirements;
 use evenkeel_control::speed_test::{SpeedHandle, SpeedSetup, speed_test_child};
@@ -457,6 +458,13 @@ impl<'p> PartBuilder<'p> {
         }
         self.children
             .extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
+    }
+
+    /// Adds what shares active requests and response times with the other peers of the region.
+    pub(super) fn pace(&mut self, messages: mpsc::Receiver<ReceivedMessage>) {
+        if self.cluster.is_some() {
+            self.children.push(pace_child(self.context, messages));
+        }
     }
 
     /// Adds the trunks for traffic through other peers.

@@ -57,6 +57,7 @@ impl Peer {
         let alerts = add.alerts(&failover, &certificates, &discovery);
         let (checker, suspects) = add.health(inboxes.hint);
         add.gossip(inboxes.gossip);
+        add.pace(inboxes.pace);
         add.trunks();
         let recorder = add.history();
         add.archive(&catalog);

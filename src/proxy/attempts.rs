@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::RetryPermit;
-use evenkeel_core::model::{ListenerRole, NodeKey, PoolName};
+use evenkeel_core::model::{ListenerRole, NodeKey, PoolName, RetryCause};
 use evenkeel_core::sys;
 use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView, View};
 use tokio::time::{sleep, timeout};
 
+use super::http::message::Method;
 use super::http::retry::AttemptError;
 use super::listener_counters::increment;
 use super::pick::pick_next_now;
@@ -47,6 +48,8 @@ pub(crate) struct Attempts {
     fallback: Option<PoolName>,
     /// True if a node was tried again because its carrier got no connection to it.
     has_changed_carrier: bool,
+    /// True if the request was repeated after a 500 or a timeout. It may be the cause itself, so that happens only once.
+    has_had_second_chance: bool,
 }
 
 /// The decision whether a failed attempt at a node is followed by another one.
@@ -119,6 +122,38 @@ impl Attempts {
         self.repeated = self.repeated.saturating_add(1);
     }
 
+    /// Returns true if the pool repeats a request with this method after this status of `node`.
+    pub(crate) fn repeats_status(&self, node: &PickedNode, status: u16, method: &Method) -> bool {
+        let is_listed = status >= 400 && node.pool().settings().retry_on.contains(&RetryCause::Status(status));
+        // A 500 comes from the application, which may have done half of the work, and often fails everywhere.
+        is_listed && (status != 500 || method.is_read() && !self.has_had_second_chance && node.fails_more_than_others())
+    }
+
+    /// Counts a retry after a response with this status, and returns when it follows.
+    pub(crate) fn count_retry_after_status(&mut self, status: u16) -> RetryDecision {
+        self.count_retry();
+        if status == 500 {
+            // Only this node fails, so the others need no rest.
+            self.has_had_second_chance = true;
+            return RetryDecision::AtOnce;
+        }
+        RetryDecision::AfterPause
+    }
+
+    /// Returns true if the pool repeats a request after this failure, and counts a timeout.
+    fn repeats_failure(&mut self, node: &PickedNode, failure: AttemptError) -> bool {
+        let is_listed = |cause| node.pool().settings().retry_on.contains(&cause);
+        match failure {
+            AttemptError::Timeout => {
+                // A node that has stopped responding to all requests says nothing about this one.
+                node.node().live.is_avoided()
+                    || is_listed(RetryCause::Timeout) && !std::mem::replace(&mut self.has_had_second_chance, true)
+            }
+            AttemptError::Broken | AttemptError::Malformed => is_listed(RetryCause::Broken),
+            _ => true,
+        }
+    }
+
     /// Records that `node` failed. Returns true if another node may be picked.
     pub(crate) fn record_failure_and_check_retry(
         &mut self,
@@ -160,6 +195,10 @@ impl Attempts {
         failure: AttemptError,
         pick_request: &PickRequest<'_>,
     ) -> bool {
+        if !self.repeats_failure(&node, failure) {
+            return false;
+        }
+
         let may_wait = failure == AttemptError::Broken
             && self.has_retry_left(node.pool())
             && self.has_healthy_alternative(&node, pick_request.role);

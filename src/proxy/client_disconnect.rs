@@ -2,14 +2,15 @@
 //! position in a queue.
 //!
 //! A reset is reported immediately. A client that has only closed its sending side may still read, but most likely it
-//! is gone: it is served for [`HALF_CLOSED_TIMEOUT`] without progress. The kernel reports both only after the bytes
+//! is gone: it is served for [`HALF_CLOSED_TIMEOUT`] without progress. In a queue, it is sent an interim response, to
+//! which the machine of a client that is gone responds with a reset. The kernel reports both only after the bytes
 //! that the client sent ahead, so these are read, up to a limit. Where they must not be read, the readiness that the
 //! runtime has already received is used.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
 use evenkeel_core::sys;
@@ -22,6 +23,14 @@ use super::stream::{BufferedStream, Stream};
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval of checks on a client whose bytes are not read because the node accepts none.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after its request within which a client closes its sending side if it means to read the response. Some of these
+/// are simple scripts, which would not expect an interim response.
+const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// Interval at which the reset of a client is looked for, after its interim response.
+const RESET_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// The interim response, which every client of HTTP/1.1 has to accept (RFC 9110 section 15.2).
+const ARE_YOU_THERE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 /// The state of a client: still connected, sending no more, or disconnected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -80,27 +89,66 @@ pub(crate) async fn run_until_disconnect<T>(
     client: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     buffers: &BufferPool,
+    work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
+    wait_unless_gone(client, timer, buffers, None, work).await
+}
+
+/// Runs `work` like [`run_until_disconnect`]. If the client can get an interim response, `request_at` is the time of its
+/// request, and a client that closes its sending side long after it is asked whether it still reads.
+pub(crate) async fn wait_unless_gone<T>(
+    client: &mut BufferedStream<Stream>,
+    timer: &mut DeadlineTimer,
+    buffers: &BufferPool,
+    request_at: Option<Instant>,
     mut work: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
-    let mut is_half_closed = false;
+    let mut gives_up_at = None;
+    let mut unsent: &[u8] = &[];
+    let mut is_asked = false;
     poll_fn(|cx| {
-        if let Poll::Ready(done) = work.as_mut().poll(cx) {
+        if is_asked && client.last_known_presence() == ClientPresence::Gone {
+            return Poll::Ready(None);
+        }
+        // No response can follow a part of the interim one.
+        if unsent.is_empty()
+            && let Poll::Ready(done) = work.as_mut().poll(cx)
+        {
             return Poll::Ready(Some(done));
         }
 
-        if !is_half_closed {
-            match client.poll_presence_by_reading(cx, buffers) {
-                ClientPresence::Here => {}
+        let gives_up_at = match gives_up_at {
+            Some(at) => at,
+            None => match client.poll_presence_by_reading(cx, buffers) {
+                ClientPresence::Here => return Poll::Pending,
                 ClientPresence::Gone => return Poll::Ready(None),
                 ClientPresence::Ended => {
-                    is_half_closed = true;
-                    timer.set_deadline(sys::now() + HALF_CLOSED_TIMEOUT);
+                    let now = sys::now();
+                    is_asked = request_at.is_some_and(|at| now > at + HALF_CLOSE_DELAY_MAX);
+                    unsent = if is_asked { ARE_YOU_THERE } else { &[] };
+                    timer.set_deadline(now);
+                    *gives_up_at.insert(now + HALF_CLOSED_TIMEOUT)
                 }
-            }
-        }
+            },
+        };
 
-        if is_half_closed && timer.poll(cx).is_ready() {
-            return Poll::Ready(None);
+        while !unsent.is_empty()
+            && let Poll::Ready(written) = client.io.poll_write_head(cx, unsent)
+        {
+            let Ok(count) = written else { return Poll::Ready(None) };
+            unsent = &unsent[count..];
+            cx.waker().wake_by_ref();
+        }
+        while timer.poll(cx).is_ready() {
+            let now = sys::now();
+            if now >= gives_up_at {
+                return Poll::Ready(None);
+            }
+            timer.set_deadline(if is_asked {
+                now + RESET_LOOK_INTERVAL
+            } else {
+                gives_up_at
+            });
         }
         Poll::Pending
     })

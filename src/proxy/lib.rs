@@ -41,6 +41,7 @@ mod mqtt;
 mod pick;
 mod pick_source;
 mod postgres;
+mod queueing;
 mod relay;
 pub mod request_limits;
 mod settings;

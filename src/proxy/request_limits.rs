@@ -353,7 +353,7 @@ pub(crate) fn has_few_connections_left(listener: &OpenListener, cap: &ProcessCon
 pub(crate) fn is_node_in_demand(picked: &PickedNode) -> bool {
     let pool = picked.pool();
     if pool.settings().queue > 0 {
-        return !pool.live.queue.is_empty();
+        return pool.live.queue.waiting_for_slots() > 0;
     }
     // Without a queue, requests for a full node are rejected immediately.
     picked.node().is_full()

@@ -241,6 +241,15 @@ impl Peers {
         )
     }
 
+    /// Returns the number of requests at all nodes that a peer counts for their pace: its own, and those of other peers.
+    pub(super) fn working_requests(&self, peer: usize) -> Option<(u32, u32)> {
+        let view = self.process(peer)?.parts.context.view.load();
+        let paces = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.live.pace);
+        let own: u32 = paces().map(|pace| pace.working_here()).sum();
+        let all: u32 = paces().map(|pace| pace.working()).sum();
+        Some((own, all - own))
+    }
+
     /// Replaces the catalog of a peer.
     pub(super) fn set_catalog(&self, peer: usize, catalog: &Arc<Catalog>) {
         if let Some(peer) = self.process(peer).and_then(Process::peer) {

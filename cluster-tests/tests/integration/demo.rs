@@ -143,6 +143,29 @@ fn the_demo_explains_a_lost_quorum_and_returns_from_a_total_loss() {
 }
 
 #[test]
+#[ignore = "system: needs script"]
+fn the_demo_avoids_a_slow_node_and_refuses_only_the_excess_of_an_overload() {
+    let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut demo = TerminalDemo::start();
+    demo.press("d", "Doubled the load to 20 requests a second");
+    demo.wait_line("=> In 5 s:");
+
+    demo.press("w", "Made web-1 10 times slower");
+    demo.wait_line("=> In 5 s:");
+    let line = demo.press("", "=> In 5 s:");
+    let number_after = |text: &str| -> u32 {
+        let rest = line.split_once(text).map_or("0", |(_, rest)| rest);
+        rest.split([',', ')', ' ']).next().unwrap().parse().unwrap()
+    };
+    assert!(number_after("web-1: ") < 10 && number_after("web-2: ") > 30, "{line}");
+    assert!(line.ends_with("0 refused, 0 failed."), "{line}");
+
+    demo.press("wdd", "Doubled the load to 80 requests a second");
+    let is_refusing = |line: String| !line.contains(" 0 refused") && line.ends_with(" 0 failed.");
+    assert!((0..6).any(|_| is_refusing(demo.press("", "=> In 5 s:"))));
+}
+
+#[test]
 fn a_demo_without_a_terminal_lists_no_keys() {
     let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let demo = Spawn::new("the demo", &binary::evenkeel(), Signal::KILL).arg("demo");

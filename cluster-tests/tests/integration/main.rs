@@ -69,6 +69,7 @@ mod request_order;
 mod restarts;
 mod restarts_in_place;
 mod retries;
+mod retry_causes;
 mod route_keys;
 mod route_secrets;
 mod scale_up;

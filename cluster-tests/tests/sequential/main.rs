@@ -52,6 +52,7 @@ mod missing_parts;
 mod node_death;
 mod nothing_lost;
 mod outages;
+mod pace;
 mod parts;
 mod postgres_roles;
 mod private_regions;

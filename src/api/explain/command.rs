@@ -8,6 +8,7 @@ use super::text::{describe_explanation, is_rejected_by_limit};
 use crate::api::client::{CliError, Column, RequestArgs, format_number, format_table, or_dash};
 use crate::api::dns::ExplainDns;
 use crate::api::dns::command::explain_dns;
+use crate::api::nodes::pace::PaceResponse;
 
 /// The request, connection or DNS query to explain
 #[derive(Clone, Debug, Args)]
@@ -55,7 +56,7 @@ pub(crate) async fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliEr
         .await
 }
 
-const COLUMNS: [Column<CandidateResponse>; 8] = [
+const COLUMNS: [Column<CandidateResponse>; 10] = [
     ("NODE", |node| {
         format!("{}{}", node.id, if node.picked { " *" } else { "" })
     }),
@@ -64,6 +65,8 @@ const COLUMNS: [Column<CandidateResponse>; 8] = [
     (">SCORE", |node| format_number(node.health_score, "")),
     (">WEIGHT", |node| format_number(node.effective_weight, "")),
     (">LATENCY", |node| format_number(node.latency_ms, " ms")),
+    ("~>SLOWNESS", |node| PaceResponse::format_slowness(node.pace)),
+    ("~>WORKERS", |node| PaceResponse::format_limit(node.pace)),
     (">IN FLIGHT", |node| node.in_flight.to_string()),
     ("ISSUES", |node| or_dash(describe_issues(&node.excluded))),
 ];
@@ -173,6 +176,9 @@ Route api rejects the request with 429
         });
         let text = format_table(&COLUMNS, [&complete(&node)], false);
         let cells: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
-        assert_eq!(cells, ["web-1", "eu", "usable", "96.9", "1.0", "1.2", "ms", "3", "-"]);
+        assert_eq!(
+            cells,
+            ["web-1", "eu", "usable", "96.9", "1.0", "1.2", "ms", "-", "-", "3", "-"]
+        );
     }
 }

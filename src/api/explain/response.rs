@@ -10,6 +10,7 @@ use evenkeel_proxy::request_limits::{LimitUsage, RouteLimitStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::api::nodes::pace::PaceResponse;
 use crate::api::operation::{Open, join_values, to_ms};
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -70,6 +71,9 @@ pub(crate) struct CandidateResponse {
     pub(crate) weight: u16,
     pub(crate) effective_weight: f64,
     pub(crate) latency_ms: Option<f64>,
+    /// Its speed and workers; `null` before it has responded to HTTP requests.
+    #[serde(default)]
+    pub(crate) pace: Option<PaceResponse>,
     pub(crate) in_flight: u32,
     pub(crate) max_connections: u32,
     /// The peer through which the next connection to the node would lead; `null` if there is none in between.
@@ -168,6 +172,7 @@ impl CandidateResponse {
             weight: node.settings().weight.get(),
             effective_weight: node.effective_weight,
             latency_ms: node.latency.map(to_ms),
+            pace: PaceResponse::from_view(node),
             in_flight: node.live.in_flight_everywhere(),
             max_connections: node.settings().max_connections.get(),
             through: node.live.best_trunk().map(|trunk| trunk.peer().clone()),

@@ -222,7 +222,7 @@ fn describe_node_choice(forward: &Forwarding) -> String {
     match (&forward.node, unavailable_reason) {
         (Some(id), _) if is_by_affinity(forward) => format!("node {id}, by session affinity"),
         (Some(id), _) => format!("node {id} this time"),
-        (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits".into(),
+        (None, Some(UnavailableError::Full | UnavailableError::Busy)) => "all nodes are full, so it waits".into(),
         (None, Some(UnavailableError::NoPrimary)) => "no node accepts writes, so it waits for one".into(),
         (None, Some(UnavailableError::OverCapacity)) => "no region has free capacity (503 for HTTP clients)".into(),
         (None, _) => "no node is available (503 for HTTP clients)".into(),

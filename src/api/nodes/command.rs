@@ -5,6 +5,7 @@ use evenkeel_core::model::{AdminState, PoolName, Verdict};
 use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
 use crate::api::client::{CliError, Column, PoolArgs, format_list, format_ms, format_number, or_dash};
 use crate::api::instances::{ListInstances, SourceResponse};
+use crate::api::nodes::pace::PaceResponse;
 use crate::api::operation::{NameText, Open};
 use crate::api::peers::ListPeers;
 use crate::api::pools::command::selected_pool;
@@ -56,7 +57,7 @@ async fn refusal_hints(args: &PoolArgs) -> String {
     hints
 }
 
-const COLUMNS: [Column<NodeResponse>; 16] = [
+const COLUMNS: [Column<NodeResponse>; 18] = [
     ("NODE", |node| node.id.to_string()),
     ("~POOL", |node| node.pool.to_string()),
     ("REGION", |node| node.region.to_string()),
@@ -72,6 +73,8 @@ const COLUMNS: [Column<NodeResponse>; 16] = [
     ("~>WEIGHT", |node| format_number(node.effective_weight, "")),
     (">SCORE", |node| format_number(node.health_score, "")),
     (">LATENCY", |node| format_number(node.latency_ms, " ms")),
+    (SLOWNESS, |node| PaceResponse::format_slowness(node.pace)),
+    (WORKERS, |node| PaceResponse::format_limit(node.pace)),
     (DOWNLOAD, |node| format_number(download_mbps(node), " Mbit/s")),
     (UPLOAD, |node| format_number(upload_mbps(node), " Mbit/s")),
     (">IN FLIGHT", |node| node.in_flight.to_string()),
@@ -88,6 +91,9 @@ const ROLE: &str = "ROLE";
 /// Titles of the columns that only discovered nodes need.
 const SOURCE: &str = "SOURCE";
 const UNTIL: &str = "UNTIL";
+/// Titles of the columns that only nodes with HTTP requests need.
+const SLOWNESS: &str = "~>SLOWNESS";
+const WORKERS: &str = ">WORKERS";
 /// Titles of the columns that only nodes with speed tests need.
 const DOWNLOAD: &str = ">DOWNLOAD";
 const UPLOAD: &str = "~>UPLOAD";
@@ -116,6 +122,10 @@ fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
         UNTIL => nodes.iter().any(|node| node.source.until.is_some()),
         DOWNLOAD => nodes.iter().any(|node| download_mbps(node).is_some()),
         UPLOAD => nodes.iter().any(|node| upload_mbps(node).is_some()),
+        SLOWNESS => nodes.iter().any(|node| node.pace.is_some()),
+        WORKERS => nodes
+            .iter()
+            .any(|node| node.pace.is_some_and(|pace| pace.learned_limit.is_some())),
         _ => true,
     };
     let columns: Vec<_> = COLUMNS.into_iter().filter(|(title, _)| is_needed(title)).collect();
@@ -160,6 +170,7 @@ fn address_row(node: &NodeResponse, at_address: NodeAddressResponse) -> NodeResp
         },
         effective_weight: at_address.effective_weight,
         latency_ms: at_address.latency_ms,
+        pace: at_address.pace,
         in_flight: at_address.in_flight,
         totals: at_address.totals,
         // Only the whole node has these.

@@ -45,7 +45,7 @@ const STATES: [MetricReader<NodeView, Option<bool>>; 3] = [
 ];
 
 /// Other values of a node. The value is `None` if it was never measured.
-const VALUES: [MetricReader<NodeView, Option<f64>>; 6] = [
+const VALUES: [MetricReader<NodeView, Option<f64>>; 8] = [
     (metrics::NODE_WEIGHT, |node| Some(node.settings().weight.get().into())),
     (metrics::NODE_EFFECTIVE_WEIGHT, |node| Some(node.effective_weight)),
     (metrics::NODE_HEALTH_SCORE, |node| Some(node.health_score())),
@@ -54,6 +54,12 @@ const VALUES: [MetricReader<NodeView, Option<f64>>; 6] = [
     }),
     (metrics::NODE_RESPONSE, |node| {
         node.live.response_time().map(|time| time.as_secs_f64())
+    }),
+    (metrics::NODE_SLOWNESS, |node| {
+        node.live.pace.relative_time().map(f64::from)
+    }),
+    (metrics::NODE_LEARNED_LIMIT, |node| {
+        node.live.pace.limit().map(f64::from)
     }),
     (metrics::NODE_REPLICATION_LAG, |node| {
         node.replication

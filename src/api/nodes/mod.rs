@@ -22,6 +22,7 @@ pub(crate) mod list_filter;
 pub(crate) mod list_page;
 pub(crate) mod metrics;
 pub(crate) mod observations;
+pub(crate) mod pace;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod rebalance;
@@ -42,6 +43,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::drain::{DrainResponse, drain_progress};
+use self::pace::PaceResponse;
 use super::catalog::resources::ResourceResponse;
 use super::instances::{NodeSources, SourceResponse};
 use super::operation::write::wait_for_current_view;
@@ -161,6 +163,9 @@ pub(crate) struct NodeResponse {
     pub(crate) latency_ms: Option<f64>,
     /// Moving average of the time to the response header.
     pub(crate) response_ms: Option<f64>,
+    /// Its speed and workers; `null` before it has responded to HTTP requests.
+    #[serde(default)]
+    pub(crate) pace: Option<PaceResponse>,
     /// Active requests and connections of all peers.
     pub(crate) connections: u32,
     /// Maximum number of active requests and connections of each peer.
@@ -203,6 +208,9 @@ pub(crate) struct NodeAddressResponse {
     pub(crate) local: Open<LocalStatus>,
     pub(crate) latency_ms: Option<f64>,
     pub(crate) response_ms: Option<f64>,
+    /// Its speed and workers; `null` before it has responded to HTTP requests.
+    #[serde(default)]
+    pub(crate) pace: Option<PaceResponse>,
     pub(crate) connections: u32,
     pub(crate) in_flight: u32,
     /// The result of the last health check by this peer.
@@ -221,6 +229,7 @@ impl NodeAddressResponse {
             local: view.local().into(),
             latency_ms: view.latency.map(to_ms),
             response_ms: view.live.response_time().map(to_ms),
+            pace: PaceResponse::from_view(view),
             connections: view.live.in_flight_everywhere(),
             in_flight: view.live.in_flight(),
             last_result: view.observation.last_result.clone(),
@@ -340,6 +349,7 @@ impl NodeResponse {
             band: HealthRating::of(score).into(),
             latency_ms: view.latency.map(to_ms),
             response_ms: live.response_time().map(to_ms),
+            pace: PaceResponse::from_view(view),
             connections: live.in_flight_everywhere(),
             max_connections: node.max_connections.get(),
             max_connections_total: node.max_connections_total.map(std::num::NonZeroU32::get),

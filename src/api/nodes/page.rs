@@ -20,6 +20,7 @@ use crate::api::dashboard::{
 use crate::api::events::page::event_section;
 use crate::api::history::page::{health_plots, history_section};
 use crate::api::instances::{NodeSources, SourceResponse};
+use crate::api::nodes::pace::PaceResponse;
 use crate::api::operation::{find_node, join_values};
 use crate::api::overview::groups::pool_link;
 use crate::api::speed_tests::page::speed_test_table;
@@ -119,6 +120,7 @@ fn drain_text(drain: &DrainResponse) -> Markup {
 
 fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse) -> Markup {
     let settings = node.settings();
+    let waiting = pool.live.queue.len();
     let pool = pool.settings().name.as_str();
     let region = view.region_of(settings).as_str();
     let active = node.live.in_flight_everywhere();
@@ -138,6 +140,14 @@ fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse)
             @if let Some(until) = &source.until { (fact("Counts until", until.clone())) }
             (fact("Weight", settings.weight.get().to_string()))
             (fact("Connections", format!("{active} active, at most {} for each peer", settings.max_connections)))
+            @if let Some(pace) = PaceResponse::from_view(node) {
+                (fact("Speed", format!("{:.1} times the usual response time", pace.slowness)))
+                (fact("Learned limit", match pace.learned_limit {
+                    Some(limit) => format!("{limit} at a time, with {} more in its queue", pace.queued),
+                    None => "none so far".to_owned(),
+                }))
+                (fact("Queue of the pool at this peer", waiting.to_string()))
+            }
             @if settings.backup { (fact("Backup", "used only if no other node is usable".to_owned())) }
             @if let Some(replication) = node.replication { (fact("PostgreSQL", replication.role.name().to_owned())) }
             @for (name, value) in settings.labels.iter() { (fact(name, value.to_string())) }

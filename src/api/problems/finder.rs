@@ -207,7 +207,7 @@ fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, has_liste
             problem.health = None;
         }
     }
-    pool_problems.extend(problems::pool_full(pool));
+    pool_problems.extend(problems::pool_full(pool, now));
     pool_problems.extend(problems::failing_requests(pool));
     pool_problems
 }

@@ -122,6 +122,8 @@ async fn a_scrape_has_every_metric_exactly_once() {
         .collect();
     // Those of paths need another process. The tests of private regions have them.
     expected.retain(|name| !name.starts_with("evenkeel_path"));
+    // These need a node that has worked under load. The tests of the pace have them.
+    expected.retain(|name| !["evenkeel_node_learned_limit", "evenkeel_node_slowness_ratio"].contains(name));
     let named = samples
         .map(|line| line.split(['{', ' ']).next().unwrap())
         .map(|sample| {

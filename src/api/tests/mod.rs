@@ -335,7 +335,7 @@ async fn a_node_has_the_expected_json() {
             "requests": 12, "answers": {"1xx": 0, "2xx": 11, "3xx": 0, "4xx": 0, "5xx": 1}, "connections": 0,
             "connect_failures": 0, "exchange_failures": 0, "timeouts": 0, "bytes_sent": 0, "bytes_received": 0
         },
-        "per_address": [], "drain": null, "desired": null
+        "per_address": [], "drain": null, "desired": null, "pace": null
     });
     assert_eq!(node, expected);
     let (_, down) = json_of(&handles(), "/api/v1/nodes/web-2").await;

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::outcome::Disturbance;
 use super::peer::DemoPeer;
 use super::region::{DemoRegion, start_regions};
+use super::server::SLOW_TIMES;
 use super::snapshot::{DemoSnapshot, find_placement};
 use super::{PEERS, start_error};
 use crate::Peer;
@@ -26,7 +27,7 @@ pub(super) struct DemoCluster {
 /// The immediate effect of a key.
 pub(super) struct KeyEffect {
     pub(super) line: String,
-    /// `None`: nothing has changed.
+    /// `None`: the peers have nothing to agree on.
     pub(super) disturbance: Option<Disturbance>,
 }
 
@@ -117,6 +118,23 @@ impl DemoCluster {
         }
         let line = format!("Killed server {} with node {}.", placement.server, region.node);
         KeyEffect::new(line, Disturbance::NodeKilled(index))
+    }
+
+    /// Slows down the first node on either server, or gives it its speed back. Returns the line for that.
+    pub(super) fn toggle_slowness(&self) -> String {
+        let region = &self.regions[0];
+        let mut is_slow = false;
+        for server in &region.servers {
+            is_slow = server.toggle_slowness();
+        }
+        if is_slow {
+            format!(
+                "Made {} {SLOW_TIMES} times slower. It still passes its health checks.",
+                region.node
+            )
+        } else {
+            format!("Gave {} its speed back.", region.node)
+        }
     }
 
     /// Kills a running peer, or starts a killed one.

@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 pub(super) const KEYS: &str = "\
 Keys:  1 2 3  kill or start a node's server    l  kill the leader    h  help
        a b c  kill or start a peer             r  kill a region      q  quit
-       s      start all that was killed";
+       s      start all that was killed        d  double the load
+       w      slow down or speed up web-1";
 
 /// Action of a key press in the demo.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -25,6 +26,10 @@ pub(super) enum KeyAction {
     KillRegion,
     /// Start everything that was killed.
     StartAll,
+    /// Slow down the servers of the first node, or give them their speed back.
+    SlowNode,
+    /// Double the rate of requests.
+    DoubleLoad,
     /// List the keys.
     Help,
     /// End the demo.
@@ -39,6 +44,8 @@ impl KeyAction {
             b'l' | b'L' => Some(Self::KillLeader),
             b'r' => Some(Self::KillRegion),
             b's' => Some(Self::StartAll),
+            b'w' => Some(Self::SlowNode),
+            b'd' => Some(Self::DoubleLoad),
             b'h' | b'?' => Some(Self::Help),
             b'q' | b'Q' => Some(Self::Quit),
             _ => None,

@@ -2,7 +2,7 @@
 //!
 //! `cluster.rs` kills and starts the peers (`peer.rs`) and servers (`server.rs`) of the regions (`region.rs`), while
 //! `clients.rs` sends requests. All lines about the cluster come from the state of its peers: `snapshot.rs` reads it,
-//! `outcome.rs` recognizes the end of a reaction, and `narrator.rs` times it.
+//! `outcome.rs` recognizes the end of a reaction, and `narrator.rs` times it. `traffic.rs` sums up the requests.
 
 mod changes;
 mod clients;
@@ -16,6 +16,7 @@ mod peer;
 mod region;
 mod server;
 mod snapshot;
+mod traffic;
 mod welcome;
 
 use std::io::{self, Write};
@@ -30,13 +31,14 @@ use tokio::time::MissedTickBehavior;
 
 use self::changes::ChangeReporter;
 use self::clients::DemoClients;
-use self::cluster::DemoCluster;
+use self::cluster::{DemoCluster, KeyEffect};
 use self::folder::TemporaryFolder;
 use self::keys::{KEYS, KeyAction, KeyPresses};
 use self::leader::LeaderReporter;
 use self::narrator::Narrator;
 use self::outcome::Disturbance;
 use self::peer::DemoPeer;
+use self::traffic::TrafficReporter;
 use self::welcome::welcome;
 use crate::api::client::error::CliError;
 use crate::signals::StopSignals;
@@ -54,7 +56,7 @@ pub(super) struct DemoArgs {
 
 /// Number of peers, and of regions.
 const PEERS: u16 = 3;
-/// Interval at which the views of the peers are checked for changes, and at which a request is sent.
+/// Interval at which the views of the peers are checked for changes, and at which requests are sent.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time for which keys wait until the cluster has formed.
 const FORMING_MAX: Duration = Duration::from_secs(10);
@@ -83,6 +85,8 @@ fn log_settings() -> LogSettings {
 }
 
 async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
+    // In an overload, each waiting request has four sockets in this process.
+    sys::raise_descriptor_limit();
     let mut signals = StopSignals::install()?;
 
     // The folder is created before the peers, so that it is dropped after them.
@@ -154,6 +158,11 @@ async fn watch(
             KeyAction::KillLeader => cluster.kill_leader(),
             KeyAction::KillRegion => cluster.kill_region().await,
             KeyAction::StartAll => cluster.start_all().await,
+            KeyAction::SlowNode => watcher.report_traffic_after(cluster.toggle_slowness()),
+            KeyAction::DoubleLoad => {
+                let line = watcher.clients.double_load();
+                watcher.report_traffic_after(line)
+            }
             KeyAction::Help => {
                 print_now(&format!("\n{KEYS}\n\n"))?;
                 continue;
@@ -181,6 +190,7 @@ struct ClusterWatcher {
     changes: ChangeReporter,
     leader: LeaderReporter,
     narrator: Narrator,
+    traffic: TrafficReporter,
     /// True once the peers have found each other, their nodes and a leader.
     has_formed: bool,
 }
@@ -191,7 +201,15 @@ impl ClusterWatcher {
             .await_reaction(cause, &cluster.snapshot(), self.clients.tally(), since);
     }
 
-    /// Sends a request, and returns the lines for all changes since the last call.
+    fn report_traffic_after(&mut self, line: String) -> KeyEffect {
+        self.traffic.begin(sys::now());
+        KeyEffect {
+            line,
+            disturbance: None,
+        }
+    }
+
+    /// Sends requests, and returns the lines for all changes since the last call.
     fn look(&mut self, cluster: &DemoCluster) -> Vec<String> {
         let snapshot = cluster.snapshot();
         record_changes(&cluster.peers, &mut self.changes);
@@ -201,7 +219,8 @@ impl ClusterWatcher {
         }
 
         if self.has_formed {
-            self.clients.send_request(cluster.listeners());
+            self.clients.send_requests(&cluster.listeners());
+            lines.extend(self.traffic.add(self.clients.take_outcomes(), sys::now()));
         } else {
             // The steps of the start would push the list of keys off the screen.
             lines.clear();

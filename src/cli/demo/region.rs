@@ -66,8 +66,7 @@ pub(super) fn first_catalog(regions: &[DemoRegion]) -> Value {
         "server": servers,
         "pool": [{
             "name": "web",
-            "strategy": "round_robin",
-            "region_strategy": "round_robin",
+            "region_strategy": "any",
             "slow_start": "5s",
             "health": {"type": "http", "path": "/health", "interval": "1s", "timeout": "1s", "rise": 1, "fall": 2},
             "failover": {"driver": "static", "cooldown": "0s", "moves_per_hour": 60, "verify_timeout": "10s"},

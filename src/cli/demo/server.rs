@@ -1,12 +1,12 @@
-//! Sample server: a web server that responds with the name of its node, offers a download at a limited speed, and can
-//! be stopped.
+//! Sample server: a web server that responds with the name of its node, has few workers, offers a download at a limited
+//! speed, and can be stopped.
 
 use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,9 +18,14 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Interval, interval};
+use tokio::time::{Interval, interval, sleep};
 
+/// Number of pages on which a server works at a time, the time for each, and the factor for that at a slow server.
+const WORKERS: usize = 2;
+const PAGE_TIME: Duration = Duration::from_millis(120);
+pub(super) const SLOW_TIMES: u32 = 10;
 /// Pause after an error while accepting a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time between two chunks of a download.
@@ -44,9 +49,26 @@ pub(super) struct ServerProfile {
 pub(super) struct SampleServer {
     profile: ServerProfile,
     address: SocketAddr,
-    /// Number of requests since the first start of the server, without health checks and speed tests.
-    requests: Arc<AtomicU64>,
+    pages: Arc<PageWork>,
     serving: Option<ServerTask>,
+}
+
+/// The work of a server on pages. Health checks and speed tests need no worker.
+struct PageWork {
+    workers: Semaphore,
+    is_slow: AtomicBool,
+    /// Number of pages since the first start of the server.
+    count: AtomicU64,
+}
+
+impl PageWork {
+    /// Waits for a worker, occupies it for one page, and returns the number of that page.
+    async fn make_page(&self) -> u64 {
+        let _worker = self.workers.acquire().await;
+        let is_slow = self.is_slow.load(Ordering::Relaxed);
+        sleep(PAGE_TIME * if is_slow { SLOW_TIMES } else { 1 }).await;
+        self.count.fetch_add(1, Ordering::Relaxed) + 1
+    }
 }
 
 /// Task of a running server, which is aborted on drop.
@@ -64,7 +86,11 @@ impl SampleServer {
         let mut server = Self {
             profile,
             address: (Ipv4Addr::LOCALHOST, 0).into(),
-            requests: Arc::default(),
+            pages: Arc::new(PageWork {
+                workers: Semaphore::new(WORKERS),
+                is_slow: AtomicBool::new(false),
+                count: AtomicU64::new(0),
+            }),
             serving: None,
         };
         server.start().await?;
@@ -83,6 +109,11 @@ impl SampleServer {
         self.serving.is_some()
     }
 
+    /// Makes the server slow, or fast again. Returns true if it is slow now.
+    pub(super) fn toggle_slowness(&self) -> bool {
+        !self.pages.is_slow.fetch_not(Ordering::Relaxed)
+    }
+
     /// Binds the socket and starts to serve requests.
     pub(super) async fn start(&mut self) -> io::Result<()> {
         let listener = TcpListener::bind(self.address).await?;
@@ -90,7 +121,7 @@ impl SampleServer {
         self.serving = Some(ServerTask(sys::spawn(serve(
             listener,
             self.profile,
-            Arc::clone(&self.requests),
+            Arc::clone(&self.pages),
         ))));
         Ok(())
     }
@@ -105,7 +136,7 @@ impl SampleServer {
     }
 }
 
-async fn serve(listener: TcpListener, profile: ServerProfile, requests: Arc<AtomicU64>) {
+async fn serve(listener: TcpListener, profile: ServerProfile, pages: Arc<PageWork>) {
     // Dropping this future also closes all connections.
     let mut connections = JoinSet::new();
     loop {
@@ -113,13 +144,13 @@ async fn serve(listener: TcpListener, profile: ServerProfile, requests: Arc<Atom
             accepted = listener.accept() => {
                 let Ok((stream, _)) = accepted else {
                     // There are not enough file descriptors, so an immediate retry would fail again.
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
                 // Without this option, a download is only less steady.
                 let _ = stream.set_nodelay(true);
-                let requests = Arc::clone(&requests);
-                let answer = service_fn(move |request| std::future::ready(respond(&request, profile, &requests)));
+                let pages = Arc::clone(&pages);
+                let answer = service_fn(move |request| respond(request, profile, Arc::clone(&pages)));
                 connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
             }
             Some(_) = connections.join_next() => {}
@@ -127,10 +158,10 @@ async fn serve(listener: TcpListener, profile: ServerProfile, requests: Arc<Atom
     }
 }
 
-fn respond(
-    request: &Request<Incoming>,
+async fn respond(
+    request: Request<Incoming>,
     profile: ServerProfile,
-    requests: &AtomicU64,
+    pages: Arc<PageWork>,
 ) -> Result<Response<SampleBody>, Infallible> {
     let path = request.uri().path();
     let download_bytes = path.strip_prefix("/download/").and_then(|bytes| bytes.parse().ok());
@@ -140,7 +171,7 @@ fn respond(
     } else if path == "/health" {
         SampleBody::text("ok\n".to_owned())
     } else {
-        let count = requests.fetch_add(1, Ordering::Relaxed) + 1;
+        let count = pages.make_page().await;
         SampleBody::text(format!(
             "{} served its request {count} on server {}\n",
             profile.node, profile.name

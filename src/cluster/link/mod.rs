@@ -37,8 +37,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::model::bounds::{
-    CATALOG_BYTES_MAX, ELECTION_BYTES_MAX, GOSSIP_BYTES_MAX, HINT_BYTES_MAX, INBOX_MESSAGES_MAX, QUERY_BYTES_MAX,
-    SPEED_BYTES_MAX,
+    CATALOG_BYTES_MAX, ELECTION_BYTES_MAX, GOSSIP_BYTES_MAX, HINT_BYTES_MAX, INBOX_MESSAGES_MAX, PACE_BYTES_MAX,
+    QUERY_BYTES_MAX, SPEED_BYTES_MAX,
 };
 use evenkeel_core::model::{ClusterId, ClusterName, PeerId, RegionName};
 use tokio::sync::{mpsc, oneshot};
@@ -136,20 +136,30 @@ pub enum Channel {
     Catalog,
     /// Speed tests between peers.
     Speed,
+    /// Active requests and response times of nodes.
+    Pace,
 }
 
 impl Channel {
     /// All channels, in the order of their numbers on the wire.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Gossip,
         Self::Hint,
         Self::Query,
         Self::Election,
         Self::Catalog,
         Self::Speed,
+        Self::Pace,
     ];
     /// The channels for messages without a response.
-    pub(super) const ONE_WAY: [Self; 5] = [Self::Gossip, Self::Hint, Self::Election, Self::Catalog, Self::Speed];
+    pub(super) const ONE_WAY: [Self; 6] = [
+        Self::Gossip,
+        Self::Hint,
+        Self::Election,
+        Self::Catalog,
+        Self::Speed,
+        Self::Pace,
+    ];
 
     /// Returns the maximum length of a message in bytes, which is checked before decoding.
     pub fn bytes_max(self) -> usize {
@@ -160,6 +170,7 @@ impl Channel {
             Self::Election => ELECTION_BYTES_MAX,
             Self::Catalog => CATALOG_BYTES_MAX,
             Self::Speed => SPEED_BYTES_MAX,
+            Self::Pace => PACE_BYTES_MAX,
         }
     }
 
@@ -172,6 +183,7 @@ impl Channel {
             Self::Election => "election",
             Self::Catalog => "catalog",
             Self::Speed => "speed",
+            Self::Pace => "pace",
         }
     }
 
@@ -179,7 +191,7 @@ impl Channel {
     /// it, but a catalog is worth waiting for.
     pub(super) fn timeout(self) -> Duration {
         match self {
-            Self::Gossip | Self::Hint | Self::Election | Self::Speed => Duration::from_millis(500),
+            Self::Gossip | Self::Hint | Self::Election | Self::Speed | Self::Pace => Duration::from_millis(500),
             Self::Query | Self::Catalog => Duration::from_secs(10),
         }
     }
@@ -276,6 +288,8 @@ pub struct Inboxes {
     pub catalog: mpsc::Receiver<ReceivedMessage>,
     /// Messages on [`Channel::Speed`].
     pub speed: mpsc::Receiver<ReceivedMessage>,
+    /// Messages on [`Channel::Pace`].
+    pub pace: mpsc::Receiver<ReceivedMessage>,
 }
 
 impl Inboxes {
@@ -300,9 +314,10 @@ impl InboxSenders {
         let (election_in, election) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (catalog_in, catalog) = mpsc::channel(INBOX_CATALOGS_MAX);
         let (speed_in, speed) = mpsc::channel(INBOX_MESSAGES_MAX);
+        let (pace_in, pace) = mpsc::channel(INBOX_MESSAGES_MAX);
 
         let inbox_senders = Self {
-            one_way: [gossip_in, hint_in, election_in, catalog_in, speed_in],
+            one_way: [gossip_in, hint_in, election_in, catalog_in, speed_in, pace_in],
             query: query_in,
         };
         let inboxes = Inboxes {
@@ -312,6 +327,7 @@ impl InboxSenders {
             election,
             catalog,
             speed,
+            pace,
         };
         (inbox_senders, inboxes)
     }
@@ -403,6 +419,6 @@ mod tests {
             assert_eq!(Channel::from_number(channel.number()), Some(channel));
         }
         assert_eq!(Channel::from_number(0), None, "0 is a ping");
-        assert_eq!(Channel::from_number(7), None);
+        assert_eq!(Channel::from_number(8), None);
     }
 }

@@ -98,6 +98,7 @@ impl Peer {
             Channel::Election => &mut self.inboxes.election,
             Channel::Catalog => &mut self.inboxes.catalog,
             Channel::Speed => &mut self.inboxes.speed,
+            Channel::Pace => &mut self.inboxes.pace,
             Channel::Query => panic!("requests have their own inbox"),
         };
         let received = timeout(PATIENCE, inbox.recv()).await;

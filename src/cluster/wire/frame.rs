@@ -24,11 +24,13 @@ pub enum Kind {
     SilenceHint = 8,
     /// A message by which peers find out whether a data folder is an old copy.
     Lineage = 9,
+    /// The active requests and latest responses of pools.
+    Pace = 10,
 }
 
 impl Kind {
     /// All kinds of messages, for decoding.
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Hello,
         Self::HelloAnswer,
         Self::Hint,
@@ -38,6 +40,7 @@ impl Kind {
         Self::Speed,
         Self::SilenceHint,
         Self::Lineage,
+        Self::Pace,
     ];
 
     /// Builds the message from this kind and its body.

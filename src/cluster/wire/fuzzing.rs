@@ -118,6 +118,12 @@ pub(crate) fn seed_query_answers() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn fuzz_speed(bytes: &[u8]) {
+    if let Ok(message) = super::PaceMessage::decode(bytes) {
+        assert_eq!(
+            super::PaceMessage::decode(&message.encode().expect("a decoded message can be encoded")),
+            Ok(message)
+        );
+    }
     if let Ok(message) = SpeedMessage::decode(bytes) {
         assert_eq!(
             SpeedMessage::decode(&message.encode().expect("a decoded message can be encoded")),

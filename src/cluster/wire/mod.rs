@@ -15,6 +15,7 @@ pub(crate) mod fuzzing;
 mod hello;
 mod hint;
 mod lineage;
+mod pace;
 mod query;
 #[cfg(test)]
 mod released;
@@ -29,6 +30,7 @@ pub use frame::Kind;
 pub use hello::{AdvertisedAddress, Hello, HelloResponse, RejectReason, SoftwareVersion};
 pub use hint::{FailureHint, SilenceHint};
 pub use lineage::{Lineage, LineageMessage, RunMark};
+pub use pace::PaceMessage;
 pub use query::{ElectorsChange, Query, QueryResponse};
 pub use speed::SpeedMessage;
 pub use trunk::{Offer, TrunkEnd, TrunkMessage};

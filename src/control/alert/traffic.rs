@@ -78,6 +78,9 @@ pub struct RejectionCauses {
     /// No node was usable.
     #[serde(skip_serializing_if = "is_zero")]
     pub no_node: u64,
+    /// The nodes were at their learned limits, and clients were giving up.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub overload: u64,
 }
 
 impl RejectionCauses {
@@ -88,6 +91,7 @@ impl RejectionCauses {
             queue_timeout: live.turned_away_queue_timeout.load(Relaxed),
             no_primary: live.turned_away_no_primary.load(Relaxed),
             no_node: live.without_node.load(Relaxed),
+            overload: live.turned_away_overload.load(Relaxed),
         }
     }
 
@@ -106,6 +110,7 @@ impl Counters for RejectionCauses {
             .add_increase(&before.queue_timeout, &now.queue_timeout);
         self.no_primary.add_increase(&before.no_primary, &now.no_primary);
         self.no_node.add_increase(&before.no_node, &now.no_node);
+        self.overload.add_increase(&before.overload, &now.overload);
     }
 }
 

@@ -29,7 +29,7 @@ fn log_changes(pool: &PoolView, failures: &PoolFailures) {
     let name = &pool.settings().name;
     for region in failures.moved_regions() {
         if !pool.live.is_region_moved(region) {
-            tracing::warn!(pool = %name, %region, "Region fails nearly all requests; other regions get them");
+            tracing::warn!(pool = %name, %region, "Region fails nearly all requests; other regions or backup nodes get them");
         }
     }
 

@@ -255,8 +255,8 @@ fn collect_node_stats<'v>(pool: &'v PoolView, view: &'v view::View) -> Vec<NodeS
     stats.collect()
 }
 
-/// Returns true if the nodes of a pool that are not excluded have almost no free connections, or if requests are
-/// queued. Backup nodes count only if no other node is left.
+/// Returns true if the nodes of a pool that are not excluded have almost no free connections, or if requests wait
+/// for one. Backup nodes count only if no other node is left.
 fn is_busy(pool: &PoolView) -> bool {
     let connections = |backup: bool| {
         let nodes = pool.instances.iter().filter(|node| node.settings().backup == backup);
@@ -271,7 +271,7 @@ fn is_busy(pool: &PoolView) -> bool {
         (_, 0) => connections(true),
         main => main,
     };
-    !pool.live.queue.is_empty() || in_use * 100 >= places * BUSY_PERCENT
+    pool.live.queue.waiting_for_slots() > 0 || in_use * 100 >= places * BUSY_PERCENT
 }
 
 #[cfg(test)]

@@ -326,7 +326,7 @@ mod tests {
         for view in [&before, &after] {
             view.pools().next().unwrap().nodes[0]
                 .live
-                .set_in_flight_at_other_peers(12);
+                .set_in_flight_at_other_peers(12, std::time::Duration::ZERO);
         }
         sampler.collect_finished_samples(&before, 10_000);
         sampler.collect_finished_samples(&before, 11_000);

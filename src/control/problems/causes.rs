@@ -28,7 +28,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::CatalogBehind => "the latest catalog cannot be used",
         Code::ChildRestarting => "a component has failed and is restarting",
         Code::ChildGivenUp => "a component has failed too often and is stopped",
-        Code::PoolFull => "requests wait for a free node",
+        Code::PoolFull => "requests wait for a free node, or are refused",
         Code::RegionUnreachable => "the nodes of another region cannot be reached",
         Code::PathMissing => "no path leads to the nodes behind another peer",
         Code::CertificateExpired => "a certificate has expired",

@@ -20,9 +20,14 @@ pub fn failing_requests(pool: &PoolView) -> Vec<Problem> {
         let message = format!("Nearly all requests to pool {name} fail, although its nodes pass their health checks.");
         problems.push(Problem::new(ProblemCode::RequestsFailing, message, ADVICE).in_pool(name));
     }
+    let others = if pool.nodes.iter().any(|node| node.settings().backup) {
+        "Backup nodes or other regions"
+    } else {
+        "Other regions"
+    };
     for region in failures.moved_regions() {
         let message = format!(
-            "The nodes of {} pass their health checks, but fail nearly all requests. Other regions get these requests \
+            "The nodes of {} pass their health checks, but fail nearly all requests. {others} get these requests \
                 until the nodes work again.",
             place(name, Some(region))
         );

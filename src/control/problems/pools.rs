@@ -1,5 +1,7 @@
 //! Problems of a pool as a whole.
 
+use std::time::Duration;
+
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_core::model::{AdminState, PoolName, Verdict};
 use evenkeel_core::report::format_count;
@@ -73,14 +75,26 @@ fn advise_service(pool: &PoolView, managed: &ManagedState) -> Option<String> {
     None
 }
 
-/// Describes a pool in which requests wait for a free node; `None` if none waits.
-pub fn pool_full(pool: &PoolView) -> Option<Problem> {
-    let count = pool.live.queue.len();
+/// Time for which a pool refuses requests before that is a problem. A shorter overload is over before anyone can act.
+const REFUSING_MIN: Duration = Duration::from_secs(5);
+
+/// Describes a pool that keeps refusing requests, or in which requests wait for a free node; `None` if there is room.
+pub fn pool_full(pool: &PoolView, now: Now) -> Option<Problem> {
+    let name = &pool.settings().name;
+    if pool.live.pace.refusing_for(now.at) >= REFUSING_MIN {
+        let message = format!(
+            "Pool {name} is overloaded: clients were giving up, so the requests that its nodes cannot serve in time get 503."
+        );
+        let advice = "Add nodes or workers to the pool, or find out what has slowed them. `evenkeel nodes` shows both.";
+        return Some(Problem::new(ProblemCode::PoolFull, message, advice).in_pool(name));
+    }
+
+    // Short waits for a learned limit are how a healthy pool works.
+    let count = pool.live.queue.waiting_for_slots();
     if count == 0 {
         return None;
     }
 
-    let name = &pool.settings().name;
     let requests = format_count(count, "request");
     let wait = if count == 1 { "waits" } else { "wait" };
     let message = format!("All nodes of pool {name} are busy: {requests} {wait} for a free one.");

@@ -217,7 +217,7 @@ mod tests {
         let live = &view.node(&id).unwrap().1.live;
         let plan_test = || plan_node_test(&view, &id, "ams-1-7".to_owned(), None, &own).map(drop);
         live.add_in_flight_without_slot(70);
-        live.set_in_flight_at_other_peers(300);
+        live.set_in_flight_at_other_peers(300, Duration::ZERO);
         assert_eq!(
             plan_test(),
             Ok(()),

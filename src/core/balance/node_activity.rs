@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use super::cache_padded::CachePadded;
 use super::node_counts::{AtomicInstant, NodeCounts};
 use super::node_trunks::NodeTrunks;
+use super::pace::NodePace;
 use super::silence::SilenceHistory;
 use crate::peer_trunk::PeerTrunk;
 use crate::sys;
@@ -26,10 +27,18 @@ const AVERAGE_SHIFT: u32 = 3;
 /// cost of a wrong guess about a busy node.
 const CLOSED_AFTER_BLOCK: u32 = 100;
 
+/// Response time from which on a request outlasts the report in which another peer counts it.
+const LASTING_MIN: Duration = Duration::from_secs(1);
+/// Time in which a higher count at other peers comes to count as lasting, at a node with shorter requests.
+const LASTING_RISE: Duration = Duration::from_secs(5);
+const LASTING_UNIT: u32 = 256;
+
 /// Live counters of one node at this peer.
 #[derive(Debug, Default)]
 pub struct NodeActivity {
     picking: CachePadded<PickCounters>,
+    /// Its speed, failures and workers, as responses have shown them.
+    pub pace: CachePadded<NodePace>,
     /// Totals since the peer started.
     pub counts: CachePadded<NodeCounts>,
     /// Requests and connections in flight that occupy no slot here: at further addresses of the node, each of which has
@@ -57,6 +66,8 @@ struct PickCounters {
     /// Requests and connections in flight from other peers, by their latest reports. On the same cache line, so that
     /// reading it costs a picker nothing more.
     elsewhere: AtomicU32,
+    /// Those of `elsewhere` that are likely to last, in 1/256.
+    lasting_elsewhere: AtomicU32,
     /// The part of `max_connections_total` that this peer may use; 0: the node has no such limit.
     places: AtomicU32,
     /// True after a connection was refused or reset, until a health check succeeds.
@@ -190,15 +201,42 @@ impl NodeActivity {
         self.in_flight().saturating_add(self.in_flight_elsewhere())
     }
 
-    /// Returns the number of slots in use and of requests from other peers, by which strategies compare nodes.
+    /// Returns the number in flight from other peers that picks can rely on. Their reports are up to a second old, and
+    /// most requests that they count have ended by then.
+    pub fn lasting_elsewhere(&self) -> u32 {
+        self.picking.lasting_elsewhere.load(Relaxed) / LASTING_UNIT
+    }
+
+    /// Returns the number of slots in use and of lasting work from other peers, by which strategies compare nodes.
+    pub fn load(&self) -> u32 {
+        self.slots_in_use().saturating_add(self.lasting_elsewhere())
+    }
+
+    /// Returns the number of slots in use and of all requests from other peers.
     pub fn load_everywhere(&self) -> u32 {
         self.slots_in_use().saturating_add(self.in_flight_elsewhere())
     }
 
-    /// Sets the number in flight from other peers. Only the writer of the view calls it.
-    pub fn set_in_flight_at_other_peers(&self, count: u32) {
+    /// Sets the number in flight from other peers, `elapsed` after the last time. Only the writer of the view calls it.
+    pub fn set_in_flight_at_other_peers(&self, count: u32, elapsed: Duration) {
         if self.in_flight_elsewhere() != count {
             self.picking.elsewhere.store(count, Relaxed);
+        }
+
+        // Where requests are short, only what remains through many reports is a stream or a connection.
+        let reported = count.saturating_mul(LASTING_UNIT);
+        let before = self.picking.lasting_elsewhere.load(Relaxed);
+        let has_short_requests = self.response_time().is_some_and(|time| time < LASTING_MIN);
+        let lasting = if has_short_requests && reported > before {
+            let step = u128::from(reported - before) * elapsed.as_millis() / LASTING_RISE.as_millis();
+            before
+                .saturating_add(u32::try_from(step).unwrap_or(u32::MAX))
+                .min(reported)
+        } else {
+            reported
+        };
+        if lasting != before {
+            self.picking.lasting_elsewhere.store(lasting, Relaxed);
         }
     }
 
@@ -519,10 +557,10 @@ impl NodeActivity {
         self.picking.response_us.store(new, Relaxed);
     }
 
-    /// Adds the response time of a response with this status. A failure can be fast, and must not make the node look
-    /// fast.
+    /// Adds the response time of a response with this status. A failure or refusal can be fast, and must not make the
+    /// node look fast.
     pub fn record_response_time(&self, status: u16, time: Duration) {
-        let time = if status >= 500 {
+        let time = if status >= 400 {
             time.max(self.response_time().unwrap_or_default())
         } else {
             time
@@ -533,6 +571,7 @@ impl NodeActivity {
     /// Clears the average response time of a node that was away, because earlier samples say nothing about it now.
     pub fn forget_response_time(&self) {
         self.picking.response_us.store(0, Relaxed);
+        self.pace.forget();
     }
 }
 
@@ -555,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn fast_server_errors_do_not_lower_the_response_time() {
+    fn fast_failures_and_refusals_do_not_lower_the_response_time() {
         let node = NodeActivity::default();
         node.record_response_time(200, Duration::from_millis(8));
         node.record_response_time(503, Duration::from_micros(100));
@@ -567,6 +606,8 @@ mod tests {
             "a slow server error raises the average"
         );
         node.record_response_time(404, Duration::from_millis(1));
+        assert_eq!(node.response_time(), Some(Duration::from_millis(9)));
+        node.record_response_time(304, Duration::from_millis(1));
         assert_eq!(node.response_time(), Some(Duration::from_millis(8)));
     }
 

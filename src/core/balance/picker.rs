@@ -4,14 +4,16 @@
 //! A strategy first proposes a few candidates. If all of them are full or unusable, which is rare, all candidates are
 //! compared, so a pick fails only if no candidate is available.
 
+use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::cache_padded::CachePadded;
 use super::least_cost;
 use super::maglev::MaglevTable;
 use super::node_activity::NodeActivity;
+use super::pace::{self, Contender, PaceChoice, Work};
 use super::pool_activity::PoolActivity;
 use super::round_robin::RoundRobinSchedule;
 use super::score::HealthScore;
@@ -23,6 +25,8 @@ use crate::sys::Rng;
 const EXACT_MAX: usize = 64;
 /// Number of candidates that are drawn if there are too many to compare all.
 const DRAWS: usize = 8;
+/// Maximum number of candidates whose pace is all compared. Of more candidates only [`DRAWS`] are, as long as one is free.
+const PACE_EXACT_MAX: usize = 16;
 /// Maximum number of proposals of a strategy before all candidates are compared.
 const PROPOSALS_MAX: usize = 16;
 /// Maximum number of slots in the hash table that are tried before all candidates are compared.
@@ -97,6 +101,19 @@ pub enum PickError {
     NoCandidate,
     /// Some candidates may be used, but all of them are full.
     Full,
+    /// The request is served sooner if it waits, because the good candidates are at their learned limits.
+    Busy,
+}
+
+/// The properties of a request that strategies use.
+#[derive(Clone, Copy, Debug)]
+pub struct PickInput {
+    /// The input of hashing strategies.
+    pub hash: u64,
+    /// The request, if the pace of the nodes can judge it.
+    pub work: Option<Work>,
+    /// Time of the pick.
+    pub now: Instant,
 }
 
 /// A load balancing strategy, prepared for its candidates.
@@ -109,6 +126,8 @@ pub struct Picker {
     algorithm: PickAlgorithm,
     /// True if outlier detection has reduced the share of a candidate.
     has_reduced_share: bool,
+    /// The highest share of a candidate.
+    share_max: f32,
     /// Position of `round_robin`. Pickers of the same pool do not share it: if they were used in turn, each would skip
     /// the same candidates all the time.
     turns: Arc<CachePadded<AtomicUsize>>,
@@ -217,6 +236,7 @@ impl Picker {
             strategy,
             exact,
             candidates,
+            share_max: stats.iter().map(|candidate| candidate.share).fold(0.0, f32::max),
             stats,
             algorithm,
             has_reduced_share,
@@ -241,6 +261,11 @@ impl Picker {
         matches!(self.algorithm, PickAlgorithm::InOrder)
     }
 
+    /// Returns true if a candidate has this key.
+    pub fn has_candidate(&self, key: u64) -> bool {
+        self.stats.iter().any(|candidate| candidate.key == key)
+    }
+
     /// Returns the strategy.
     pub fn strategy(&self) -> Strategy {
         self.strategy
@@ -259,11 +284,11 @@ impl Picker {
     }
 
     /// Picks a candidate and takes a slot at it, which the caller releases with [`PoolActivity::release_slot`].
-    /// `is_allowed` decides by key and counters if a candidate can be used. `hash`: the input of hashing strategies.
+    /// `is_allowed` decides by key and counters if a candidate can be used.
     pub fn pick(
         &self,
         pool: &PoolActivity,
-        hash: u64,
+        input: &PickInput,
         rng: &mut Rng,
         is_allowed: impl Fn(u64, &NodeActivity) -> bool,
     ) -> Result<usize, PickError> {
@@ -276,6 +301,14 @@ impl Picker {
             pool,
             may: is_allowed,
         };
+        if let Some(work) = &input.work
+            && let Some(table) = self.table_for_pace()
+            && !pool.pace.is_long(work.kind)
+        {
+            return pick.pick_by_pace(table, self.share_max, work, input.now, rng);
+        }
+
+        let hash = input.hash;
         let quick_pick = match &self.algorithm {
             PickAlgorithm::RoundRobin(rotation) => {
                 pick.pick_first_free((0..PROPOSALS_MAX).map_while(|_| rotation.next(&self.turns)))
@@ -305,6 +338,16 @@ impl Picker {
             _ => PickCost::Nothing,
         };
         pick.pick_least_of_all(cost, rng)
+    }
+
+    /// Returns the shares of the candidates, if the strategy chooses among them by their pace.
+    fn table_for_pace(&self) -> Option<&AliasTable> {
+        match &self.algorithm {
+            PickAlgorithm::LeastCost { table, .. } if self.strategy == Strategy::HealthScore && !self.exact => {
+                Some(table)
+            }
+            _ => None,
+        }
     }
 
     /// Returns the candidate that the strategy prefers, for a client that connects by itself. Takes no slot, and
@@ -353,6 +396,68 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     fn try_take_slot(&self, index: usize) -> bool {
         let candidate = &self.stats[index];
         self.is_allowed(index) && self.pool.try_take_slot(&candidate.live, candidate.max_in_flight)
+    }
+
+    /// Takes a slot at the candidate with the best pace.
+    ///
+    /// A draw by share wins among equals, so that an idle pool follows its shares. Each other candidate challenges it
+    /// only in proportion to its share: one with a tiny share is mostly idle, and would win far too often.
+    fn pick_by_pace(
+        &self,
+        table: &AliasTable,
+        share_max: f32,
+        work: &Work,
+        now: Instant,
+        rng: &mut Rng,
+    ) -> Result<usize, PickError> {
+        let count = self.stats.len();
+        let drawn = table.draw(rng).ok_or(PickError::NoCandidate)?;
+        let from = |start: usize| (start..count).chain(0..start);
+
+        let share_min = f64::from(share_max) * rng.fraction();
+        let challenges = |index: &usize| *index != drawn && f64::from(self.stats[*index].share) > share_min;
+        let first_choice = if count <= PACE_EXACT_MAX {
+            self.choose_by_pace(once(drawn).chain(from(rng.below(count)).filter(challenges)), work, now)
+        } else {
+            let others: [usize; DRAWS] = std::array::from_fn(|_| table.draw(rng).unwrap_or(drawn));
+            self.choose_by_pace(once(drawn).chain(others.into_iter().filter(challenges)), work, now)
+        };
+        if let Some(PaceChoice::Node(index)) = first_choice
+            && self.try_take_slot(index)
+        {
+            return Ok(index);
+        }
+
+        // No request waits beside a free node, whatever its share is.
+        match self.choose_by_pace(from(drawn), work, now) {
+            Some(PaceChoice::Node(index)) if self.try_take_slot(index) => Ok(index),
+            Some(PaceChoice::Wait) => Err(PickError::Busy),
+            _ => self.pick_least_of_all(PickCost::Load, rng),
+        }
+    }
+
+    /// Compares the pace of those of these candidates that may be used and are not full.
+    fn choose_by_pace(
+        &self,
+        indices: impl Iterator<Item = usize> + Clone,
+        work: &Work,
+        now: Instant,
+    ) -> Option<PaceChoice> {
+        let contenders = indices.filter_map(|index| {
+            let CandidateStats {
+                live,
+                max_in_flight,
+                load_per_request,
+                ..
+            } = &self.stats[index];
+            (live.has_free_slot(*max_in_flight) && self.is_allowed(index)).then(|| Contender {
+                index,
+                pace: &live.pace,
+                lasting: live.load().saturating_sub(live.pace.working_here()),
+                load_per_request: *load_per_request,
+            })
+        });
+        pace::choose(&self.pool.pace, work, contenders, self.stats.len(), now)
     }
 
     /// Takes a slot at the first candidate that may be used. If it is full, no other one takes its place: two databases
@@ -536,7 +641,7 @@ impl CandidateStats {
     /// Returns the cost of a candidate. `in_flight`: requests from this peer, to which those from other peers are
     /// added. Connection limits apply to each peer separately.
     fn cost(&self, cost: PickCost, in_flight: u32) -> f32 {
-        let in_flight = in_flight.saturating_add(self.live.in_flight_elsewhere());
+        let in_flight = in_flight.saturating_add(self.live.lasting_elsewhere());
         let load = in_flight as f32 * self.load_per_request;
         match cost {
             PickCost::Nothing => 0.0,
@@ -545,7 +650,7 @@ impl CandidateStats {
             PickCost::Latency => self.latency_ms * (1.0 + load) / self.outlier_factor,
             PickCost::ResponseTime => match self.live.response_us() {
                 0 => self.latency_ms * (1.0 + load) / self.outlier_factor,
-                us => us as f32 / 1_000.0 * (1.0 + load) / self.outlier_factor,
+                us => us as f32 / 1_000.0 * self.live.pace.failure_cost() * (1.0 + load) / self.outlier_factor,
             },
             PickCost::Hash(hash) => (super::hash::combine_hashes(self.key, hash) >> 40) as f32,
         }
@@ -555,7 +660,7 @@ impl CandidateStats {
 /// Returns `first`, unless its load is higher than that of `second` would be with half a request more. With a whole
 /// request, an idle candidate would never relieve a slightly faster one that has a single request.
 fn first_unless_busy(stats: &[CandidateStats], first: usize, second: usize) -> usize {
-    let load = |index: usize| stats[index].live.load_everywhere() as f32 * stats[index].load_per_request;
+    let load = |index: usize| stats[index].live.load() as f32 * stats[index].load_per_request;
     let is_busy = load(first) > load(second) + stats[second].load_per_request / 2.0;
     // A node that fails its requests fast only looks idle.
     let is_second_failing = stats[second].outlier_factor < 1.0;

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use super::cache_padded::CachePadded;
 use super::failing_regions::PoolFailures;
 use super::node_activity::NodeActivity;
+use super::pace::PoolPace;
 use super::queue::RequestQueue;
 use super::response_times::ResponseTimeHistogram;
 use crate::model::RegionName;
@@ -22,6 +23,8 @@ const SLOT_RELEASED: u64 = 1;
 #[derive(Debug, Default)]
 pub struct PoolActivity {
     in_flight: CachePadded<InFlightCounts>,
+    /// The usual times of its requests, and the signs of overload.
+    pub pace: CachePadded<PoolPace>,
     /// Retries in flight.
     retrying: AtomicU32,
     /// The failures that requests have shown; `None` if there are none.
@@ -50,6 +53,8 @@ pub struct PoolActivity {
     pub turned_away_queue_full: AtomicU64,
     /// Those of `turned_away` that found every node full, and waited in the queue for `queue_timeout`.
     pub turned_away_queue_timeout: AtomicU64,
+    /// Those of `turned_away` that found every node at its learned limit while clients were giving up.
+    pub turned_away_overload: AtomicU64,
     /// Those of `turned_away` that needed a PostgreSQL primary, and found the queue for it full.
     pub turned_away_no_primary: AtomicU64,
     /// Requests and connections rejected because no node was usable, in total. They are no sign of load, and so no part

@@ -368,6 +368,8 @@ pub const HISTORY_MAX: usize = 20;
 pub const CATALOG_BYTES_MAX: usize = VALUE_BYTES_MAX + 4 * 1024;
 /// Maximum size of a speed test message, in bytes.
 pub const SPEED_BYTES_MAX: usize = 64 * 1024;
+/// Maximum size of a message with the counts and samples of pools, in bytes.
+pub const PACE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of messages of a channel that wait to be sent to a peer. One more replaces the oldest.
 pub const OUTBOX_MESSAGES_MAX: usize = 16;
 /// Maximum number of received messages of a channel that wait to be processed. Further messages are dropped.

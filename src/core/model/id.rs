@@ -201,6 +201,15 @@ impl Default for RegionName {
     }
 }
 
+impl RegionName {
+    /// Returns the empty name, under which the backup nodes of a pool are compared with its regions. No region can have
+    /// it.
+    pub(crate) fn backups() -> &'static Self {
+        static BACKUPS: std::sync::LazyLock<RegionName> = std::sync::LazyLock::new(|| RegionName(Arc::from("")));
+        &BACKUPS
+    }
+}
+
 impl PoolName {
     /// Returns the empty name, which a listener has in place of a pool. No pool can have it.
     pub fn none() -> Self {

@@ -12,6 +12,7 @@ use super::failover::FailoverPolicy;
 use super::node::{Node, RunState};
 use super::proxy_protocol::ProxyVersion;
 use super::region::RegionStrategy;
+use super::retry_cause::RetryCause;
 use super::route::{HostPattern, site_key};
 use super::scaling::Scaling;
 use super::speed_testing::SpeedTestSettings;
@@ -19,8 +20,8 @@ use super::sticky::{Sticky, StickySettings};
 use super::strategy::{HashKey, Strategy};
 use crate::model::{PoolName, RegionName, TlsName};
 use crate::settings::{
-    BYTES, Bool, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list, optional_table,
-    section,
+    BYTES, Bool, CatalogLevel, Choice, Field, ListOf, SectionReader, SettingType, ValueContent, defaults, duration,
+    integer, long_list, optional_table, section,
 };
 
 /// The source of the `Host` header in requests to nodes.
@@ -70,7 +71,8 @@ section! {
         name: PoolName = PoolName::SETTING.required("web").unique(),
         /// First host of the `[[site]]` that this pool was made for. It is only a label.
         site: Option<HostPattern> = site_key(),
-        /// Strategy that selects a node. `health_score` takes the better of two random nodes, by latency and load.
+        /// Strategy that selects a node. `health_score` chooses by the measured speed and the load of the nodes, and
+        /// lets HTTP requests wait for the first free worker.
         /// `consistent_hash` sends the same client or resource to the same node. `fastest` prefers nodes by the download
         /// speed that `speed_test` measures, and needs version 0.3 at all peers.
         strategy: Strategy = Strategy::SETTING
@@ -84,7 +86,7 @@ section! {
         region_strategy: RegionStrategy = Choice::new(&RegionStrategy::ALL).default("nearest"),
         /// Key that `consistent_hash` uses to select a node.
         hash: HashKey = HashKey::SETTING.default("client_ip"),
-        /// With `health_score`: selects the best node instead of the better of two random nodes. Several peers with the
+        /// With `health_score`: selects the node with the best score, whatever its speed is. Several peers with the
         /// same scores then select the same node at the same time.
         exact: bool = Bool.default(false),
         /// Sends all traffic for backup nodes to the first usable one, in the order in which they are written. If that
@@ -118,12 +120,23 @@ section! {
             if checks.as_ref().is_some_and(Checks::identify_nodes) { PanicMode::Closed } else { PanicMode::Open },
             "`open`; `closed` if a health check contains `{node}`",
         ),
+        /// Percentage of usable nodes below which nodes that fail their health checks get requests too, as long as they
+        /// accept connections. For checks that fail for a shared reason, which would leave the last nodes with all the
+        /// load. Backup nodes do not count.
+        panic_below: u8 = integer(0, 100).default(0).since(CatalogLevel::V0_4),
         /// Time that a node that is up again takes to get from a tenth of its weight to its full weight. `"0s"`
         /// disables the slow start.
         slow_start: Duration = duration("0s", "1h").default("30s"),
         /// Maximum number of retries of a request, each on another node. For up to ten seconds, failed connections do
         /// not count while another healthy node is left.
         retries: u8 = integer(0, 10).default(2),
+        /// Failures after which a request that can be repeated goes to another node: statuses, `"timeout"`, and
+        /// `"broken"` for lost connections and malformed responses. After 500, only a GET, HEAD or OPTIONS request is
+        /// repeated, only once, and only if its node fails more requests than the others. A timeout is repeated once.
+        /// Requests that no node has received are always repeated.
+        retry_on: Vec<RetryCause> = ListOf(RetryCause::SETTING, 16)
+            .default(ValueContent::from(["500", "502", "503", "timeout", "broken"]))
+            .since(CatalogLevel::V0_4),
         /// Timeout for connections to nodes.
         connect_timeout: Duration = duration("10ms", "5m").default("3s"),
         /// Time that a node may take from the end of the request to the response headers.
@@ -137,7 +150,7 @@ section! {
         /// timeouts, broken connections) or is far slower, and none for 30 s or longer to a node that fails most of
         /// them. See docs/manual/nodes.md.
         avoid_failing_nodes: bool = Bool.default(true),
-        /// Moves the requests of a region to other regions while its nodes fail nearly all of them, and samples of the
+        /// Moves the requests of a region to other regions or to backup nodes while its nodes fail nearly all of them, and samples of the
         /// same requests succeed elsewhere. See docs/reference/regions.md.
         avoid_failing_regions: bool = Bool
             .derived_default(avoid_failing_nodes != Some(false), "the value of `avoid_failing_nodes`"),
@@ -162,8 +175,8 @@ section! {
         buffer_wait: Duration = duration("0s", "1h").default("1m"),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
-        /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With
-        /// 0, no request waits.
+        /// Maximum number of requests that wait while every node has `max_connections` or its learned limit. Further
+        /// requests exceed a learned limit, or else get 503. With 0, no request waits.
         queue: u32 = integer(0, 1_000_000).default(16_384),
         /// Time for which a request may wait in the queue. A connection for writes to PostgreSQL may wait as long for a
         /// primary.
@@ -237,6 +250,11 @@ impl Pool {
     pub fn uses_strategy(&self, strategy: Strategy) -> bool {
         self.strategy == strategy || self.strategies.values().any(|of_region| *of_region == strategy)
     }
+
+    /// Returns true if the [pace](crate::balance::pace) of its nodes decides where and when requests go.
+    pub fn balances_by_pace(&self) -> bool {
+        self.uses_strategy(Strategy::HealthScore) && !self.exact
+    }
 }
 
 /// Warns of `max_body = 0`, because the same value means "no limit" in nginx.
@@ -260,6 +278,12 @@ impl Pool {
             "only consistent_hash uses it",
         );
         s.warn_if_unused("exact", !has_scores, "only health_score uses it");
+        s.warn_if_unused("retry_on", self.retries == 0, "no request is repeated with retries = 0");
+        s.warn_if_unused(
+            "panic_below",
+            self.panic == PanicMode::Closed,
+            "with panic = \"closed\", nodes that are down get no requests",
+        );
         s.warn_if_unused("queue_timeout", self.queue == 0, "no request waits with queue = 0");
         warn_of_zero_max_body(self.max_body, s);
 

@@ -23,7 +23,7 @@ pub enum Strategy {
     Weighted,
     /// A random node, in proportion to `max(1, 200 − latency in ms)`.
     WeightedLatency,
-    /// The better of two random nodes, by health score and load.
+    /// The node with the best measured speed and load, in shares that follow the health score.
     #[default]
     HealthScore,
     /// The node with the fewest active requests relative to its weight.

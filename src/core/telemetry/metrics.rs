@@ -231,6 +231,10 @@ metrics! {
             checks.";
     NODE_RESPONSE = Gauge "evenkeel_node_response_seconds" ["pool", "node"]
         "Moving average of the time until the response headers. Absent until measured.";
+    NODE_SLOWNESS = Gauge "evenkeel_node_slowness_ratio" ["pool", "node"]
+        "Response time without a queue, relative to what is usual in the pool. Absent until measured.";
+    NODE_LEARNED_LIMIT = Gauge "evenkeel_node_learned_limit" ["pool", "node"]
+        "Requests that the node works on at a time, as its response times show. Absent if it has shown no limit.";
     NODE_REQUESTS = Counter "evenkeel_node_requests_total" ["pool", "node"]
         "Requests sent and TCP connections proxied.";
     NODE_ANSWERS = Counter "evenkeel_node_answers_total" ["pool", "node", "class"]

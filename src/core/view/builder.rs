@@ -332,6 +332,7 @@ fn build_pool(draft: PoolDraft<'_>, context: AssessmentContext<'_>, now: Instant
     let pool = draft.pool;
     let previous = draft.previous.map(Arc::as_ref);
     let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
+    live.pace.set_avoids_worse_nodes(pool.avoid_failing_nodes);
     let mut nodes = draft.nodes.into_owned();
     let due = judge_and_weigh_nodes(&pool, &mut nodes, &context, now);
 

@@ -226,7 +226,7 @@ impl View {
         let Some((pool, _)) = self.node_by_key(node.key) else {
             return reasons;
         };
-        if pool.live.is_region_moved(self.region_for_picks(node)) {
+        if pool.live.is_region_moved(self.region_for_picks(node)) && !node.settings().backup {
             reasons.push("region_failing");
         }
         let is_avoided = |instance: &NodeView| {

@@ -48,6 +48,7 @@ mod tiers;
 mod traffic;
 pub mod verdict;
 mod within_capacity;
+mod work;
 mod writer;
 
 pub use cell::{ViewCache, ViewCell};

@@ -13,11 +13,11 @@ use crate::model::{RegionName, RequestRates};
 
 impl View {
     /// Updates the counters that picks read with the requests in flight at other peers. Returns true if some of these
-    /// reports still count, so that the counters have to be updated again later.
+    /// reports still count, so that the counters have to be updated again later. `elapsed`: time since the last update.
     ///
     /// Writes to the live counters and not to the data that strategies prepare, because the values change all the time:
     /// no hash table has to be built again, and a pick reads the value from a cache line that it reads anyway.
-    pub(super) fn update_peer_load(&self, now: Instant) -> bool {
+    pub(super) fn update_peer_load(&self, elapsed: Duration, now: Instant) -> bool {
         let alive = self.observers.alive(&self.members);
         let mut sums_by_pool: Vec<Vec<f64>> = self
             .pools
@@ -32,7 +32,7 @@ impl View {
 
         for (pool, node_sums) in self.pools.iter().zip(sums_by_pool) {
             for (node, sum) in pool.instances.with_nodes().iter().zip(&node_sums) {
-                node.live.set_in_flight_at_other_peers(rounded(*sum));
+                node.live.set_in_flight_at_other_peers(rounded(*sum), elapsed);
             }
             // The configured nodes come first. Their sums include the instances, which must not be counted twice.
             let pool_sum: f64 = node_sums[..pool.nodes.len()].iter().sum();

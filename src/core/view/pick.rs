@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,8 @@ use super::region_strategy::RegionChooser;
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
 use super::tiers::{RegionTiers, Tier, Tiers, id_hash};
-use crate::balance::{NodeActivity, NodeCounts, PickError, hash};
+use crate::balance::pace::{ActiveWork, WaitRule, Work};
+use crate::balance::{NodeActivity, NodeCounts, PickError, PickInput, hash};
 use crate::model::{
     AdminState, ListenerRole, NodeId, NodeKey, PanicMode, PoolName, RegionChoice, RegionName, RegionStrategy, Strategy,
 };
@@ -34,6 +35,8 @@ pub struct PickContext {
     pub hash: Option<u64>,
     /// Session affinity of the request.
     pub stick: Affinity,
+    /// The HTTP request or gRPC call; `None` for connections, and for requests that become one.
+    pub work: Option<Work>,
     /// Time of the pick.
     pub now: Instant,
 }
@@ -45,7 +48,17 @@ impl PickContext {
             client,
             hash: None,
             stick: Affinity::Free,
+            work: None,
             now,
+        }
+    }
+
+    /// Returns the same context for a pick that no learned limit holds back.
+    #[must_use]
+    pub fn never_held(self) -> Self {
+        Self {
+            work: self.work.map(Work::never_held),
+            ..self
         }
     }
 
@@ -138,6 +151,8 @@ pub enum UnavailableError {
     NoNode,
     /// Every usable node is at its connection limit: wait in the pool's queue.
     Full,
+    /// The nodes are at their learned limits: wait in the pool's queue.
+    Busy,
     /// Every region that the request may go to is at its capacity.
     OverCapacity,
     /// The request needs the PostgreSQL primary, and no primary is known: wait for one.
@@ -152,6 +167,8 @@ pub struct PickedNode {
     /// Strategy that picked the node; `None` if something else decided, such as session affinity.
     strategy: Option<Strategy>,
     permit: Permit,
+    /// The HTTP request or gRPC call.
+    pub(super) work: Option<ActiveWork>,
     /// The side of a detour for which the request counts too.
     pub(super) detour_counts: Option<Arc<NodeCounts>>,
     /// True if the request has left its region only as a sample.
@@ -173,6 +190,7 @@ impl PickedNode {
             index,
             strategy: None,
             permit: Permit::Request,
+            work: None,
             detour_counts: None,
             is_sample: false,
         }
@@ -187,6 +205,9 @@ impl PickedNode {
 
     /// Releases the permit before this is dropped, because the node has done its work.
     pub fn release(&mut self) {
+        if let Some(work) = self.work.take() {
+            self.pool.live.pace.end(&self.node().live.pace, &work);
+        }
         match std::mem::replace(&mut self.permit, Permit::Released) {
             Permit::Request => {}
             Permit::Relay => self.node().live.end_relay(),
@@ -263,7 +284,8 @@ impl PickedNode {
     }
 
     /// Counts that the request has failed after it was sent.
-    pub fn count_exchange_failure(&self) {
+    pub fn count_exchange_failure(&self, now: Instant) {
+        self.record_status(502, now);
         self.count(|counts| {
             counts.exchange_failures.fetch_add(1, Relaxed);
         });
@@ -381,10 +403,12 @@ impl View {
             }
         }
 
-        let picked = match self.pick_session_node(pool, request, attempted) {
-            Some(result) => result,
-            None => pool.pick_by_region(&self.regions, request, attempted, rng),
-        };
+        let picked = self.pick_by_session_or_region(pool, request, attempted, rng);
+        if matches!(picked, Err(UnavailableError::Busy)) {
+            return self
+                .pick_if_moved(pool, request, attempted, rng)
+                .ok_or(UnavailableError::Busy);
+        }
 
         // While traffic is shifted away from some regions, `away` is the pool without the nodes of those regions.
         let picked = match (picked, &pool.away) {
@@ -400,6 +424,46 @@ impl View {
             return Ok(self.follow_detour(picked, pool, request, attempted, rng));
         }
         Ok(picked)
+    }
+
+    fn pick_by_session_or_region(
+        &self,
+        pool: &Arc<PoolView>,
+        request: &PickRequest<'_>,
+        attempted: &AttemptedNodes,
+        rng: &mut Rng,
+    ) -> Result<PickedNode, UnavailableError> {
+        self.pick_session_node(pool, request, attempted)
+            .unwrap_or_else(|| pool.pick_by_region(&self.regions, request, attempted, rng))
+    }
+
+    /// Picks a node for a request that would wait for a worker, if a shift or a detour moves it out of that region.
+    fn pick_if_moved(
+        &self,
+        pool: &Arc<PoolView>,
+        request: &PickRequest<'_>,
+        attempted: &AttemptedNodes,
+        rng: &mut Rng,
+    ) -> Option<PickedNode> {
+        // This takes a slot and releases it, so queued requests would wake each other without end.
+        let is_queued = request.ask.work.is_some_and(|work| work.queued_for.is_some());
+        if is_queued || pool.away.is_none() && !pool.live.has_detours() {
+            return None;
+        }
+
+        let unheld = PickRequest {
+            ask: request.ask.never_held(),
+            ..*request
+        };
+        let mut picked = self.pick_by_session_or_region(pool, &unheld, attempted, rng).ok()?;
+        let busy_node = picked.node().instance_hash();
+        if let Some(unshifted) = &pool.away {
+            picked = self.redirect_if_shifted(picked, unshifted, request, attempted, rng);
+        }
+        if pool.live.has_detours() {
+            picked = self.follow_detour(picked, pool, request, attempted, rng);
+        }
+        (picked.node().instance_hash() != busy_node).then_some(picked)
     }
 
     /// Returns the position of a node in `pool`; `None` if the node is unknown or belongs to another pool.
@@ -525,52 +589,65 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let hash = self.strategy_hash(&request.ask);
+        let input = self.pick_input(&request.ask);
         let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
         let pick_in = |name: &RegionName, rng: &mut Rng| {
             let tier = by_region.tiers.get(name).ok_or(UnavailableError::NoNode)?;
-            self.pick_in_tier(tier, hash, rng, is_allowed)
+            self.pick_in_tier(tier, input, rng, is_allowed)
                 .unwrap_or(Err(UnavailableError::NoNode))
         };
 
+        // The result of a region is final if it has a node, or if the request is to wait for one there.
+        let may_spill = self.may_spill(&request.ask);
+        let is_final = |result: &Result<PickedNode, UnavailableError>| match result {
+            Ok(_) => true,
+            Err(error) => *error == UnavailableError::Busy && !may_spill,
+        };
+
         if let Some(choice) = request.regions {
-            let mut is_any_region_full = false;
+            let mut lacking = None;
             for name in &choice.prefer {
                 match pick_in(name, rng) {
-                    Ok(picked) => return Ok(picked),
-                    Err(UnavailableError::Full) => is_any_region_full = true,
-                    Err(_) => {}
+                    result if is_final(&result) => return result,
+                    Err(UnavailableError::Busy) => lacking = Some(UnavailableError::Busy),
+                    Err(UnavailableError::Full) => lacking = lacking.or(Some(UnavailableError::Full)),
+                    _ => {}
                 }
             }
             if choice.strict {
-                return if is_any_region_full {
-                    Err(UnavailableError::Full)
-                } else {
-                    self.pick_fallback_in_regions(choice, hash, attempted, rng)
+                return match lacking {
+                    Some(error) => Err(error),
+                    None => self.pick_fallback_in_regions(choice, input, attempted, rng),
                 };
             }
         }
 
-        match self.settings().region_strategy {
-            RegionStrategy::Any => {}
+        let by_strategy = match self.settings().region_strategy {
+            RegionStrategy::Any => None,
             RegionStrategy::Nearest => {
-                for name in by_region.nearest_first(regions, request.client_region) {
-                    if let Ok(picked) = pick_in(name, rng) {
-                        return Ok(picked);
-                    }
-                }
+                let nearest_first = by_region.nearest_first(regions, request.client_region);
+                nearest_first.map(|name| pick_in(name, rng)).find(is_final)
             }
             RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
-                let chosen_region = by_region.choose(rng);
-                if let Some(name) = chosen_region
-                    && let Ok(picked) = pick_in(name, rng)
-                {
-                    return Ok(picked);
-                }
+                by_region.choose(rng).map(|name| pick_in(name, rng)).filter(is_final)
             }
-        }
+        };
+        by_strategy.unwrap_or_else(|| self.pick_node(&request.ask, attempted, rng))
+    }
 
-        self.pick_node(&request.ask, attempted, rng)
+    /// Returns whether a request leaves a region whose nodes are at their learned limits. Only reads do, because the
+    /// data of a region may be its own, and only after a wait, because short queues are normal and other regions far.
+    pub(super) fn may_spill(&self, ask: &PickContext) -> bool {
+        /// About the round trip to another continent. After a shorter wait, the detour would cost more than it saves.
+        const WAIT_MIN: Duration = Duration::from_millis(200);
+
+        let pace = &self.live.pace;
+        ask.work.is_some_and(|work| {
+            // A session that began elsewhere would take its writes there.
+            let begins_no_session = work.wait_rule == WaitRule::Always;
+            let has_waited = work.waited() >= WAIT_MIN.max(pace.doubling_time() / 2);
+            work.is_read && begins_no_session && (has_waited || pace.is_overloaded(ask.now))
+        })
     }
 
     /// Returns the regions in the order in which the region strategy tries them, as far as that order is predictable.
@@ -590,7 +667,7 @@ impl PoolView {
     pub(super) fn pick_fallback_in_regions(
         self: &Arc<Self>,
         choice: &RegionChoice,
-        hash: u64,
+        input: PickInput,
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
@@ -616,7 +693,7 @@ impl PoolView {
             rest: down_or_unknown,
             ..
         } = &self.tiers;
-        if let Some(picked_or_full) = self.pick_in_tier(backup, hash, rng, is_untried_and_not_avoided) {
+        if let Some(picked_or_full) = self.pick_in_tier(backup, input, rng, is_untried_and_not_avoided) {
             return picked_or_full;
         }
 
@@ -626,17 +703,21 @@ impl PoolView {
         };
         last_resorts
             .iter()
-            .find_map(|tier| self.pick_in_tier(tier, hash, rng, is_untried))
+            .find_map(|tier| self.pick_in_tier(tier, input, rng, is_untried))
             .unwrap_or(Err(UnavailableError::NoNode))
     }
 
-    /// Returns the hash that hashing strategies use; 0 for all other strategies.
-    pub(super) fn strategy_hash(&self, ask: &PickContext) -> u64 {
+    /// Returns the properties of a request that the strategy of this pool uses.
+    pub(super) fn pick_input(&self, ask: &PickContext) -> PickInput {
         let by_address = || hash::hash_address(ask.client);
-        match self.settings().strategy {
-            Strategy::IpHash => by_address(),
-            Strategy::ConsistentHash => ask.hash.unwrap_or_else(by_address),
-            _ => 0,
+        PickInput {
+            hash: match self.settings().strategy {
+                Strategy::IpHash => by_address(),
+                Strategy::ConsistentHash => ask.hash.unwrap_or_else(by_address),
+                _ => 0,
+            },
+            work: ask.work.map(|work| work.among(self.instances.with_nodes().len())),
+            now: ask.now,
         }
     }
 
@@ -657,7 +738,7 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let hash = self.strategy_hash(ask);
+        let input = self.pick_input(ask);
         let is_untried = |key: u64, live: &NodeActivity| !live.awaits_report() && !attempted.contains(key);
         let is_untried_and_not_avoided = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
 
@@ -669,7 +750,7 @@ impl PoolView {
             ..
         } = &self.tiers;
         for tier in [usable, backup] {
-            if let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_untried_and_not_avoided) {
+            if let Some(picked_or_full) = self.pick_in_tier(tier, input, rng, is_untried_and_not_avoided) {
                 return picked_or_full;
             }
         }
@@ -681,7 +762,7 @@ impl PoolView {
             PanicMode::Closed => &[usable, backup],
         };
         for tier in last_resorts {
-            if let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_untried) {
+            if let Some(picked_or_full) = self.pick_in_tier(tier, input, rng, is_untried) {
                 return picked_or_full;
             }
         }
@@ -692,17 +773,18 @@ impl PoolView {
     pub(super) fn pick_in_tier(
         self: &Arc<Self>,
         tier: &Tier,
-        hash: u64,
+        input: PickInput,
         rng: &mut Rng,
         is_allowed: impl Fn(u64, &NodeActivity) -> bool,
     ) -> Option<Result<PickedNode, UnavailableError>> {
-        match tier.picker.pick(&self.live, hash, rng, is_allowed) {
+        match tier.picker.pick(&self.live, &input, rng, is_allowed) {
             Ok(candidate) => {
                 let mut picked = PickedNode::new(self, tier.positions[candidate] as usize);
                 picked.strategy = Some(tier.picker.strategy());
                 Some(Ok(picked))
             }
             Err(PickError::Full) => Some(Err(UnavailableError::Full)),
+            Err(PickError::Busy) => Some(Err(UnavailableError::Busy)),
             Err(PickError::NoCandidate) => None,
         }
     }

@@ -96,6 +96,11 @@ impl View {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Option<PickedNode> {
+        // Without a node elsewhere the request would stay, and a short queue there is no reason for that.
+        let request = &PickRequest {
+            ask: request.ask.never_held(),
+            ..*request
+        };
         // A session by hash gets the same node each time.
         if let Affinity::Key(hash) = request.ask.stick
             && let Some(settled) = pool.pick_by_session_hash(hash, &self.regions, request, attempted, Some(home))
@@ -155,7 +160,8 @@ mod tests {
     use super::*;
     use crate::model::{Catalog, Check, Health, Member, Members, Node, NodeKey, Observation, Pool, RegionStrategy};
     use crate::sys;
-    use crate::view::{Event, PickContext, ViewChanges, first_view};
+    use crate::view::tests::pace::{context_of_write, overload};
+    use crate::view::{Event, PickContext, UnavailableError, ViewChanges, first_view};
 
     fn name(text: &str) -> RegionName {
         text.parse().unwrap()
@@ -248,6 +254,30 @@ mod tests {
         );
         let all = shares(&view(RegionStrategy::Nearest, 100, None, &[]), free);
         assert_eq!(all["us"], 100, "{all:?}");
+    }
+
+    #[test]
+    fn a_shift_moves_its_share_of_the_writes_that_would_wait_for_a_worker() {
+        let view = view(RegionStrategy::Nearest, 50, Some("ap"), &[]);
+        let pool = "web".parse().unwrap();
+        let mut rng = Rng::from_seed(7);
+        let now = sys::now();
+        let write = PickRequest::one_of(&pool, context_of_write(now));
+        let mut pick = || view.pick_node_with_clock(&write, &AttemptedNodes::default(), &mut rng, || now);
+
+        let mut active = Vec::new();
+        overload(&view.pools[0], now);
+        let mut is_at_limit = false;
+        let mut moved = 0;
+        for _ in 0..200 {
+            match pick() {
+                Ok(picked) if picked.node().settings().id.as_str() == "us-1" => active.push(picked),
+                Ok(_) => moved += 1,
+                Err(error) => is_at_limit = error == UnavailableError::Busy,
+            }
+        }
+        assert!(is_at_limit && active.len() < 10, "{} at the node", active.len());
+        assert!((80..120).contains(&moved), "{moved}");
     }
 
     #[test]

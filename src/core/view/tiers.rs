@@ -12,7 +12,9 @@ use super::region_strategy::{RegionChooser, RegionStats, median, nearer_regions}
 use super::regions::Regions;
 use super::session_hash::{HashCandidate, SessionTables};
 use crate::balance::{CachePadded, PickCandidate, Picker, hash};
-use crate::model::{AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, Sticky, Strategy};
+use crate::model::{
+    AdminState, NodeId, NodeOrigin, PanicMode, Pool, RegionName, RegionStrategy, RunState, Sticky, Strategy,
+};
 use crate::sys::Rng;
 
 /// Nodes of a pool by priority. Nodes that are draining, disabled or without an address are in no tier.
@@ -131,6 +133,12 @@ impl Tiers {
         rules: TierRules<'_>,
         previous: Option<&Self>,
     ) -> Self {
+        let is_panicking = is_panicking(pool, nodes, rules);
+        let rank = |node: &NodeView| match (rules.rank)(node) {
+            NodeRank::LastResort if is_panicking && !node.settings().backup => NodeRank::Usable,
+            rank => rank,
+        };
+        let rules = TierRules { rank: &rank, ..rules };
         let builder = TierBuilder {
             pool,
             nodes,
@@ -184,6 +192,20 @@ impl Tiers {
                 _ => false,
             }
     }
+}
+
+/// Returns whether so few nodes are usable that those that are down share the load with them. Without any usable node,
+/// backup nodes come first.
+fn is_panicking(pool: &Pool, nodes: &Instances, rules: TierRules<'_>) -> bool {
+    if pool.panic_below == 0 || pool.panic == PanicMode::Closed {
+        return false;
+    }
+    let count = |rank: NodeRank| {
+        let regular = nodes.iter().filter(|node| (rules.may)(node) && !node.settings().backup);
+        regular.filter(|node| (rules.rank)(node) == rank).count()
+    };
+    let usable = count(NodeRank::Usable);
+    usable > 0 && usable * 100 < (usable + count(NodeRank::LastResort)) * usize::from(pool.panic_below)
 }
 
 /// The nodes of a pool, and the rules by which they are sorted into tiers.

@@ -43,6 +43,8 @@ pub struct ViewWriter {
     detail_delay: Duration,
     /// Time of the next update of other peers' requests in flight; `None` if they have none.
     load_at: Option<Instant>,
+    /// Time of the last such update.
+    loaded: Instant,
     /// Time of the next measurement of demand; `None` if no region has a capacity.
     demand_at: Option<Instant>,
     /// Time of the last measurement of demand.
@@ -61,6 +63,7 @@ impl ViewWriter {
             not_before: now,
             detail_delay: DETAIL_DELAY_MIN,
             load_at: Some(now),
+            loaded: now,
             demand_at: Some(now),
             measured: now,
         }
@@ -93,7 +96,9 @@ impl ViewWriter {
         let is_notable = self.next_view_at().is_some_and(|due| due <= now) && self.publish_next_view(now);
 
         if self.load_at.is_some_and(|due| due <= now) {
-            let fades = self.cell.load().update_peer_load(now);
+            let elapsed = now.saturating_duration_since(self.loaded).min(LOAD_STEP);
+            self.loaded = now;
+            let fades = self.cell.load().update_peer_load(elapsed, now);
             self.load_at = fades.then_some(now + LOAD_STEP);
         }
 

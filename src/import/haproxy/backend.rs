@@ -6,7 +6,7 @@ use super::HaproxyContext;
 use super::checks::health_keys;
 use super::section::{ProxySection, parse_time};
 use crate::findings::{Closed, Note};
-use crate::output::{CONNECT_TIME_MAX, RESPONSE_TIME_MAX, TomlTable, Value, node_address};
+use crate::output::{CONNECT_TIME_MAX, RESPONSE_TIME_MAX, TomlTable, Value, node_address, set_retry_causes};
 use crate::source::Directive;
 
 /// The options of a server that stand alone. All others have a value.
@@ -163,6 +163,14 @@ pub(super) fn pool(
         keys.set("ordered_backups", true);
     }
     add_timing_keys(section, first, is_http, &mut keys);
+    if is_http && let Some(line) = section.get("retry-on") {
+        if line.has_arg("none") {
+            keys.set("retries", 0_u64);
+        } else {
+            let causes = line.args.iter().flat_map(|word| retry_causes(word)).collect();
+            context.report.add(set_retry_causes(&mut keys, line, &causes));
+        }
+    }
     add_connection_keys(section, &servers, &mut keys, context)?;
 
     if let Some(health) = health_keys(section, &servers, &mut nodes, context.report) {
@@ -307,6 +315,17 @@ fn add_balancing_keys(
                 "Only `stick on src` is translated. See sticky of the pool.",
             ));
         }
+    }
+}
+
+/// Returns the entries of `retry_on` for a word of `retry-on`. Failed connections need none.
+fn retry_causes(word: &str) -> Vec<&str> {
+    match word {
+        "all-retryable-errors" => vec!["500", "502", "503", "504", "broken", "timeout"],
+        "empty-response" | "junk-response" => vec!["broken"],
+        "response-timeout" => vec!["timeout"],
+        _ if word.parse::<u16>().is_ok() => vec![word],
+        _ => Vec::new(),
     }
 }
 

@@ -4,7 +4,7 @@ use super::NginxContext;
 use super::scope::BlockScope;
 use super::variables::header_name;
 use crate::findings::{Closed, Note};
-use crate::output::{CONNECT_TIME_MAX, TomlTable, Value, node_address};
+use crate::output::{CONNECT_TIME_MAX, TomlTable, Value, node_address, set_retry_causes};
 use crate::source::Directive;
 
 /// A pool before it has a name.
@@ -37,9 +37,9 @@ impl UpstreamPool {
         if let Some(next) = scope.get("proxy_next_upstream") {
             if next.has_arg("off") {
                 pool.keys.set("retries", 0_u64);
-            } else {
-                let message = "A request is repeated after an error, a timeout, 502 and 503, and only if that is safe.";
-                context.report.add(Note::different(next, message));
+            } else if !next.has_arg("on") {
+                let causes = next.args.iter().filter_map(|word| retry_cause(word)).collect();
+                context.report.add(set_retry_causes(&mut pool.keys, next, &causes));
             }
         }
         if has_tls {
@@ -170,5 +170,14 @@ impl UpstreamPool {
                     .change("status", "*", 502),
             );
         }
+    }
+}
+
+/// Returns the entry of `retry_on` for a word of `proxy_next_upstream`.
+fn retry_cause(word: &str) -> Option<&str> {
+    match word {
+        "error" | "invalid_header" => Some("broken"),
+        "timeout" => Some("timeout"),
+        _ => word.strip_prefix("http_"),
     }
 }

@@ -39,6 +39,18 @@ pub(super) struct AnsweredAttempt {
     pub(super) drain_deadline: Option<Instant>,
 }
 
+/// A node with the time at which it got a call. If this is dropped with them, the program has given up on the call.
+struct DepartureGuard<'p>(Option<(&'p PickedNode, Instant)>);
+
+impl Drop for DepartureGuard<'_> {
+    fn drop(&mut self) {
+        if let Some((picked, sent_at)) = self.0 {
+            let now = sys::now();
+            picked.record_departure(now.saturating_duration_since(sent_at), now);
+        }
+    }
+}
+
 impl PendingCall<'_> {
     /// Sends the request to one node, and waits for the head of its response.
     pub(super) async fn try_node(&mut self, picked: &PickedNode, fresh_only: bool) -> Result<AnsweredAttempt, Failure> {
@@ -70,6 +82,7 @@ impl PendingCall<'_> {
             sent_at,
             reads_before,
         };
+        let mut departure = DepartureGuard(Some((picked, sent_at)));
         let mut wait = ResponseWait::new(picked, setup, sent_at);
         let wait_result = match &mut connection.sender {
             Sender::Http1(sender) => {
@@ -82,6 +95,10 @@ impl PendingCall<'_> {
             }
         };
         drop(guard);
+        if !matches!(wait_result, Err(AttemptError::Timeout)) && !self.deadline.has_passed(sys::now()) {
+            departure.0 = None;
+        }
+        drop(departure);
 
         let now = sys::now();
         self.record.timeline.record_times([sent_at, wait.uploaded_at, now]);
@@ -100,9 +117,8 @@ impl PendingCall<'_> {
         };
 
         let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
-        node.live.record_response_time(status, now - sent_at);
-        node.live.note_response(sent_at, now);
-        picked.pool().live.times.note(now - sent_at);
+        let is_awaited = true;
+        picked.record_response(status, sent_at, now, is_awaited);
         Ok(AnsweredAttempt {
             response,
             connection,
@@ -205,7 +221,7 @@ impl PendingCall<'_> {
         if failure.is_node_failure(&self.method, self.body.is_replayable(), idle_time) {
             let caller = &self.target.caller;
             let node = picked.node();
-            picked.count_exchange_failure();
+            picked.count_exchange_failure(sys::now());
             // The request may be the cause, so a health check decides.
             let _ = caller.suspects.try_send(TrafficFailure::Soft(node.key));
         }

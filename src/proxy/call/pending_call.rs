@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
+use http::header::{ACCEPT, HeaderValue, UPGRADE};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use tokio::time::sleep;
@@ -17,6 +18,7 @@ use super::{CallError, CallTarget, PoolResponseBody};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::http::exchange::count_response;
 use crate::http::message::Method;
+use crate::http::pick_inputs::describe_work;
 use crate::http::retry::{AttemptError, LOST_TRUNKS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
 use crate::http::timeline::Timeline;
 use crate::pick_source::PickSource;
@@ -49,7 +51,13 @@ impl PendingCall<'_> {
         head: Parts,
         body: RequestBody,
     ) -> Result<Response<PoolResponseBody>, CallError> {
-        let pick = target.request()?;
+        let method = Method::from_token(head.method.as_str().as_bytes());
+        let mut pick = target.request()?;
+        if !head.headers.contains_key(UPGRADE) {
+            let accept = head.headers.get(ACCEPT).map(HeaderValue::as_bytes);
+            let work = describe_work(&method, head.uri.path().as_bytes(), accept, target.session.is_some());
+            pick.ask.work = Some(work);
+        }
         let began = pick.ask.now;
         let deadline = if is_grpc {
             CallDeadline::from_headers(&head.headers, began)
@@ -59,7 +67,7 @@ impl PendingCall<'_> {
         let mut call = PendingCall {
             target,
             is_grpc,
-            method: Method::from_token(head.method.as_str().as_bytes()),
+            method,
             record: CallRecord {
                 method: head.method.clone(),
                 uri: head.uri.clone(),
@@ -99,14 +107,17 @@ impl PendingCall<'_> {
 
             let (failure, error) = match attempt {
                 Some(Ok(answered)) => {
-                    let Some(next) = self.pick_retry_if_unavailable(&picked, answered.response.status()) else {
+                    let status = answered.response.status().as_u16();
+                    let Some(next) = self.pick_retry_after_status(&picked, status) else {
                         return Ok((picked, answered));
                     };
                     self.discard_response(&picked, answered);
                     picked = next;
 
-                    let pause = self.target.caller.with_rng(retry_pause);
-                    deadline.limit(pin!(sleep(pause))).await.ok_or(CallError::Deadline)?;
+                    if self.attempts.count_retry_after_status(status) == RetryDecision::AfterPause {
+                        let pause = self.target.caller.with_rng(retry_pause);
+                        deadline.limit(pin!(sleep(pause))).await.ok_or(CallError::Deadline)?;
+                    }
                     continue;
                 }
                 Some(Err(failure)) => failure,
@@ -216,13 +227,13 @@ impl PendingCall<'_> {
     }
 
     /// Returns the node for another attempt, if the response says that this node cannot serve the request.
-    fn pick_retry_if_unavailable(&mut self, picked: &PickedNode, status: StatusCode) -> Option<PickedNode> {
-        if !matches!(status.as_u16(), 502 | 503) || !self.may_retry(picked, AttemptError::Unavailable) {
+    fn pick_retry_after_status(&mut self, picked: &PickedNode, status: u16) -> Option<PickedNode> {
+        let is_repeated = self.attempts.repeats_status(picked, status, &self.method);
+        if !is_repeated || !self.may_retry(picked, AttemptError::from_status(status)) {
             return None;
         }
 
         self.attempts.add_node(picked);
-        self.attempts.count_retry();
         let next = self.target.pick_next_at_once(&self.pick, self.attempts.nodes())?;
         let has_permit = self.attempts.take_retry_permit(picked.pool());
         has_permit.then_some(next)

@@ -345,7 +345,7 @@ impl Node {
     /// Reports that the node has failed. Picks avoid it until it passes a health check, which this peer and those that
     /// observe the node run at once. A node that fails much more often than the others is excluded for longer.
     pub fn failed(&self) {
-        self.picked.count_exchange_failure();
+        self.picked.count_exchange_failure(sys::now());
         self.caller.report_failed_node(self.picked.node());
     }
 }

@@ -113,6 +113,8 @@ impl PendingCall<'_> {
             if is_upload_open {
                 // No timeout runs while the program's stream is open.
                 wait.uploaded_at = now;
+                // The program decides how long such a call takes, so it occupies no worker.
+                picked.end_work();
             }
             // Some gRPC servers send the head only with the first message, so a quiet stream waits here.
             if is_upload_open || self.is_grpc {
@@ -186,7 +188,7 @@ impl PendingCall<'_> {
         let node = picked.node();
         let pool = picked.pool();
         let is_monitored = pool.settings().avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node));
-        if !is_monitored {
+        if !is_monitored || picked.is_usual_wait(now - wait.sent_at) {
             return false;
         }
 

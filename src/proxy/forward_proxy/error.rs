@@ -95,7 +95,9 @@ impl From<PasswordError> for ProxyError {
 impl From<NoNodeError> for ProxyError {
     fn from(error: NoNodeError) -> Self {
         match error {
-            NoNodeError::QueueFull | NoNodeError::QueueTimeout | NoNodeError::OverCapacity => Self::FULL,
+            NoNodeError::QueueFull | NoNodeError::QueueTimeout | NoNodeError::Overload | NoNodeError::OverCapacity => {
+                Self::FULL
+            }
             NoNodeError::Unusable | NoNodeError::NoPrimary | NoNodeError::Waking => Self::NO_EXIT,
         }
     }

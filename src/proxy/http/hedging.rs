@@ -117,13 +117,13 @@ impl HedgedRequest {
         // This node has the whole request, but the upload to the other one may still be in progress.
         exchange.upload.stop(client);
 
-        let picked = &upstream.picked;
         let now = sys::now();
-        let time = now.saturating_duration_since(sent_at);
-        picked.node().live.note_response_time(time);
-        picked.node().live.note_response(sent_at, now);
-        picked.pool().live.times.note(time);
+        let is_awaited = true;
+        upstream
+            .picked
+            .record_response(exchange.response.status, sent_at, now, is_awaited);
 
+        let picked = &upstream.picked;
         if let Some(error) = upstream.connection.tolerated_error() {
             log_tolerated_response(picked, error);
         }

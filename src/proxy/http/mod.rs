@@ -55,7 +55,7 @@ mod login;
 pub(crate) mod message;
 pub(crate) mod mirror;
 pub(crate) mod origin;
-mod pick_inputs;
+pub(crate) mod pick_inputs;
 pub(crate) mod rate_limit;
 mod reply;
 mod request_steps;

@@ -1,12 +1,14 @@
 //! The properties of a request that affect which node of a pool it gets: the address and region of the client, and its
 //! session.
 
-use evenkeel_core::model::RegionName;
+use evenkeel_core::balance::pace::{WaitRule, Work};
+use evenkeel_core::model::{RegionName, RequestKind};
 use evenkeel_core::sys;
 use evenkeel_core::view::{Affinity, PickContext, PickRequest, PickedNode};
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
+use super::message::{Method, RequestHead};
 use super::routing::RoutingContext;
 use crate::listener_counters::increment;
 use crate::sticky::{self, SessionCookie};
@@ -20,6 +22,22 @@ pub(super) struct PickInputs {
     region: Option<RegionName>,
     /// Session cookie of the client.
     cookie: Option<SessionCookie>,
+    has_sessions: bool,
+}
+
+/// Describes a request for the pace of nodes. `accept` is its header of that name; `has_sessions`: its pool has any.
+pub(crate) fn describe_work(method: &Method, target: &[u8], accept: Option<&[u8]>, has_sessions: bool) -> Work {
+    let wait_rule = if accept.is_some_and(|types| types.starts_with(b"text/event-stream")) {
+        WaitRule::Never
+    } else if has_sessions {
+        WaitRule::InOverload
+    } else {
+        WaitRule::Always
+    };
+    Work {
+        wait_rule,
+        ..Work::new(RequestKind::of(method.as_bytes(), target), method.is_read())
+    }
 }
 
 impl PickInputs {
@@ -46,6 +64,7 @@ impl PickInputs {
                     ask: PickContext::of(client, *began),
                     region: None,
                     cookie: None,
+                    has_sessions: false,
                 };
             };
 
@@ -78,8 +97,23 @@ impl PickInputs {
                 },
                 region,
                 cookie,
+                has_sessions: pool.settings().sticky.is_some(),
             }
         })
+    }
+
+    /// Adds the request itself, for a pool that serves it and not only a copy or a check of it.
+    pub(super) fn with_work(mut self, request: &RequestHead) -> Self {
+        if !request.upgrade {
+            let accept = request.fields.first_value(b"accept");
+            self.ask.work = Some(describe_work(
+                &request.method,
+                &request.target,
+                accept,
+                self.has_sessions,
+            ));
+        }
+        self
     }
 
     pub(super) fn pick_request<'w>(&'w self, target: &'w UpstreamTarget<'_>) -> PickRequest<'w> {

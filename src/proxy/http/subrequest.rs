@@ -182,7 +182,7 @@ fn record_failure(
 ) {
     let is_replayable = true;
     if failure.is_node_failure(&message.request.method, is_replayable, connection.idle_time) {
-        picked.count_exchange_failure();
+        picked.count_exchange_failure(sys::now());
     }
     if failure == AttemptError::Broken && !connection.has_received {
         worker.request_health_check(picked.node());

@@ -34,6 +34,10 @@ pub(in crate::simulation) const CASES: &[Case] = &[
         a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail,
     ),
     (
+        "a node fails all by default",
+        the_default_strategy_avoids_a_node_that_fails_all_requests_at_once,
+    ),
+    (
         "all nodes are overloaded",
         retries_add_few_requests_when_all_nodes_are_overloaded,
     ),
@@ -47,13 +51,17 @@ pub(in crate::simulation) const CASES: &[Case] = &[
         "a stream has no events",
         a_stream_without_events_shows_that_a_node_no_longer_hangs,
     ),
+    (
+        "peers with requests at a node are lost",
+        peers_count_the_requests_of_exactly_those_that_they_hear,
+    ),
 ];
 
 const HOME_PAGE: &str = "http://shop.test/";
 /// The page that nodes fail, and its path.
 const CHECKOUT: (&str, &str) = ("http://shop.test/checkout", "/checkout");
 const HTTP_CHECK: &str = "health = { type = 'http', path = '/health' }\n";
-/// By default, a node that holds one request gets hardly any others at a low load.
+/// By default, a node that holds or fails one request gets hardly any others at a low load.
 const ROUND_ROBIN: &str = "strategy = 'round_robin'\n";
 /// Time limit for the responses that clients wait for when they stop.
 const RESPONSES_WITHIN: Duration = Duration::from_secs(2);
@@ -204,7 +212,7 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds(cont
 
 fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail(context: &mut CaseContext<'_>) {
     {
-        let cluster = &mut Installation::start(one_pool(1, 0..3, HTTP_CHECK), context);
+        let cluster = &mut Installation::start(one_pool(1, 0..3, &format!("{ROUND_ROBIN}{HTTP_CHECK}")), context);
         cluster.add_visitor(0, CHECKOUT.0, 100.0);
         cluster.run_for(2 * SECOND);
 
@@ -229,6 +237,21 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail(context: &mut
     cluster.add_visitor(0, CHECKOUT.0, 100.0);
     cluster.run_for(5 * SECOND);
     assert!((0..3).all(|node| local_state(cluster, 0, node) != "ejected"));
+}
+
+fn the_default_strategy_avoids_a_node_that_fails_all_requests_at_once(context: &mut CaseContext<'_>) {
+    let cluster = &mut Installation::start(one_pool(1, 0..3, HTTP_CHECK), context);
+    cluster.add_visitor(0, CHECKOUT.0, 100.0);
+    cluster.run_for(2 * SECOND);
+
+    cluster.pages.set(0, CHECKOUT.1, Page::Status(500));
+    let broke = cluster.now();
+    cluster.run_for(5 * SECOND);
+    cluster.finish_visits(RESPONSES_WITHIN);
+
+    cluster.visitors.assert_all_served_since(Duration::ZERO);
+    let tries = count_requests(cluster, 0, broke);
+    assert!((1..=20).contains(&tries), "the node got {tries} of 500 requests");
 }
 
 fn retries_add_few_requests_when_all_nodes_are_overloaded(context: &mut CaseContext<'_>) {
@@ -284,4 +307,31 @@ fn a_stream_without_events_shows_that_a_node_no_longer_hangs(context: &mut CaseC
     cluster.wait_until("requests to the node", 4 * SECOND, |cluster| {
         count_requests(cluster, 0, cluster.now() - SECOND) >= 3
     });
+}
+
+fn peers_count_the_requests_of_exactly_those_that_they_hear(context: &mut CaseContext<'_>) {
+    let cluster = &mut Installation::start(one_pool(3, 0..3, "avoid_silent_nodes = false"), context);
+    for number in 0..3 {
+        cluster.pages.set(number, "/", Page::Slow(SECOND / 20, 200));
+        cluster.pages.set(number, CHECKOUT.1, Page::Hanging);
+        cluster.add_visitor(number, HOME_PAGE, 10.0);
+    }
+    cluster.run_for(3 * SECOND);
+    cluster.finish_visits(RESPONSES_WITHIN);
+
+    for peer in [0, 1, 1, 2, 2, 2, 2] {
+        cluster.visit(peer, CHECKOUT.0);
+    }
+    cluster.run_for(2 * SECOND);
+    let counts = |cluster: &Installation<'_>| [0, 1, 2].map(|peer| cluster.peers.working_requests(peer));
+    assert_eq!(counts(cluster), [Some((1, 6)), Some((2, 5)), Some((4, 3))]);
+
+    cluster.peers.kill(2);
+    cluster.run_for(SECOND * 3 / 2);
+    assert_eq!(counts(cluster), [Some((1, 2)), Some((2, 1)), None]);
+
+    cluster.peers.set_cut(1, 0, true);
+    cluster.peers.set_cut(0, 1, true);
+    cluster.run_for(SECOND * 3 / 2);
+    assert_eq!(counts(cluster), [Some((1, 0)), Some((2, 0)), None]);
 }

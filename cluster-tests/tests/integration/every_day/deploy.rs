@@ -200,6 +200,8 @@ fn a_deployment_is_refused_while_another_one_runs() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node");
     thread::scope(|scope| {
+        // If the test fails, this removes the file. The command would otherwise wait forever, and the scope with it.
+        let _folder = folder;
         let first = scope.spawn(|| {
             deploy(
                 &peers[0],

@@ -96,6 +96,26 @@ fn a_server_becomes_a_short_site_in_private_files_that_are_never_replaced() {
 }
 
 #[test]
+fn the_failures_after_which_a_request_is_repeated_are_kept() {
+    let nginx = |words: &str| SERVER.replace("proxy_pass", &format!("proxy_next_upstream {words}; proxy_pass"));
+    let haproxy = |words: &str| format!("{FRONTEND} retry-on {words}\n");
+    for (text, expected) in [
+        (nginx("error invalid_header http_404"), r#"retry_on = [404, "broken"]"#),
+        (nginx("timeout non_idempotent"), r#"retry_on = ["timeout"]"#),
+        (nginx("off"), "retries = 0"),
+        (
+            haproxy("503 all-retryable-errors"),
+            r#"retry_on = [500, 502, 503, 504, "broken", "timeout"]"#,
+        ),
+        (haproxy("conn-failure"), "retry_on = []"),
+        (haproxy("none"), "retries = 0"),
+    ] {
+        let catalog = catalog_of(&[("main", text.as_bytes())]);
+        assert!(catalog.contains(expected), "{text}\n{catalog}");
+    }
+}
+
+#[test]
 fn a_missing_root_is_reported_only_if_requests_can_miss_it() {
     for (path, is_reported) in [("/", false), ("/app/", true)] {
         let server = format!("server {{ listen 80; server_name shop.test; location {path} {{ root /srv/www; }} }}");

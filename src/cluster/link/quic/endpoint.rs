@@ -124,7 +124,7 @@ pub(super) fn priority(channel: Channel) -> i32 {
     match channel {
         Channel::Election => 3,
         Channel::Hint => 2,
-        Channel::Gossip | Channel::Query => 1,
+        Channel::Gossip | Channel::Query | Channel::Pace => 1,
         Channel::Catalog => 0,
         Channel::Speed => -1,
     }

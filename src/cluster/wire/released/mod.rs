@@ -10,8 +10,8 @@ use evenkeel_testing::{Sample, check};
 
 use crate::wire::{
     AdvertisedAddress, BallotMemory, ElectionMessage, ElectorStatus, ElectorsChange, FailureHint, Hello, HelloResponse,
-    Message, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, TrunkEnd, TrunkMessage, VotePhase,
-    VoteResult,
+    Message, PaceMessage, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, TrunkEnd, TrunkMessage,
+    VotePhase, VoteResult,
 };
 
 fn peer(id: &str) -> PeerId {
@@ -329,6 +329,24 @@ fn trunk_messages() -> Vec<Sample> {
         .into()
 }
 
+fn paces() -> Vec<Sample> {
+    let response = serde_json::json!({
+        "kind": {"family": 0x33, "exact": 0x44}, "ahead": 0x55, "time_us": 0x66, "status": 200, "was_overtaken": true,
+    });
+    let report = serde_json::json!({
+        "working": [[0x11, 0x22]],
+        "samples": [[0x11, response]],
+        "longest_wait": Duration::from_millis(70),
+        "patience": Duration::from_secs(8),
+        "has_lingering": true,
+    });
+    let message = PaceMessage {
+        number: 0x99,
+        pools: vec![("web".parse().unwrap(), serde_json::from_value(report).unwrap())],
+    };
+    vec![Sample::bytes("pace", message, PaceMessage::encode, PaceMessage::decode)]
+}
+
 fn others() -> Vec<Sample> {
     let nodes: [NodeId; 2] = ["web-1", "shop.eu_2"].map(|id| id.parse().unwrap());
     let part = SpeedMessage::Part {
@@ -364,7 +382,7 @@ fn others() -> Vec<Sample> {
 
 #[test]
 fn messages_are_encoded_like_in_released_versions() {
-    let samples: Vec<Sample> = [hellos(), elections(), queries(), trunk_messages(), others()]
+    let samples: Vec<Sample> = [hellos(), elections(), queries(), trunk_messages(), paces(), others()]
         .into_iter()
         .flatten()
         .collect();

@@ -399,6 +399,8 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         "it has no PostgreSQL primary, and the queue for one is full. Promote a replica, or start the last primary.";
 
     let no_node_text = "none of the nodes that may serve these requests is usable. Run `evenkeel requests`.";
+    let overload_text =
+        "its nodes get more requests than they can serve before the clients give up. Add nodes or workers.";
 
     let explanations = [
         (rejections.over_capacity, explain_capacity(view, inputs)),
@@ -406,6 +408,7 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         (rejections.queue_timeout, queue_timeout_text),
         (rejections.no_primary, no_primary_text.to_owned()),
         (rejections.no_node, no_node_text.to_owned()),
+        (rejections.overload, overload_text.to_owned()),
     ];
     describe_main_cause(explanations)
 }

@@ -37,6 +37,14 @@ const JITTER: f64 = 0.1;
 /// Divisor of the moving average of connect times: a new sample counts for 1/8 (RFC 6298 section 2).
 const AVERAGE_SHARE: u32 = 8;
 
+/// A node flaps if it goes down within this time after its return.
+const FLAPS_WITHIN: Duration = Duration::from_secs(30);
+/// Number of such returns in a row that have no consequence, because a deployment may restart a node more than once.
+const FLAPS_FREE: u32 = 1;
+/// Time for which a node has to pass its checks after a further one. It doubles each time, up to the maximum.
+const PROBATION_MIN: Duration = Duration::from_secs(2);
+const PROBATION_MAX: Duration = Duration::from_secs(60);
+
 /// Result of one health check of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Finding {
@@ -150,6 +158,11 @@ pub(super) struct CheckState {
     /// Number of good results in a row with `last_grade`.
     grade_streak: u32,
     down_since: Option<Instant>,
+    /// Time of the last return after the node was down, and the number of returns in a row that have not lasted.
+    returned_at: Option<Instant>,
+    flaps: u32,
+    /// Time of the first check of the current streak of passed ones.
+    passing_since: Option<Instant>,
     /// Place among the checks that fail now.
     outage_place: Option<OutagePlace>,
     suspected: Option<SuspicionCause>,
@@ -196,6 +209,9 @@ impl CheckState {
             last_grade: None,
             grade_streak: 0,
             down_since: None,
+            returned_at: None,
+            flaps: 0,
+            passing_since: None,
             outage_place: None,
             suspected: None,
             is_cut_off: false,
@@ -387,7 +403,7 @@ impl CheckState {
                 self.usage = finding.usage;
                 self.system_id = finding.system_id.or(self.system_id);
                 let grade_by_lag = self.update_replication(finding.replication, now);
-                self.apply_success(grade_by_lag.unwrap_or(condition), finding.connect);
+                self.apply_success(grade_by_lag.unwrap_or(condition), finding.connect, now);
                 // Only a check that began after the suspicion can disprove it.
                 if reason.suspicion {
                     self.disprove_suspicion()
@@ -507,8 +523,11 @@ impl CheckState {
     }
 
     /// Applies a passed check to the average latency and to the vote. `grade` is up or degraded.
-    fn apply_success(&mut self, grade: Health, connect: Option<Duration>) {
+    fn apply_success(&mut self, grade: Health, connect: Option<Duration>, now: Instant) {
         self.extend_streak(1);
+        if self.streak == 1 {
+            self.passing_since = Some(now);
+        }
         self.extend_grade_streak(grade);
         self.reached_before = true;
         if let Some(sample) = connect {
@@ -529,10 +548,23 @@ impl CheckState {
         }
 
         // Without a vote there is no evidence against the node, so one good result is enough.
-        let has_passed_enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
+        let is_on_probation = self.passing_since.is_some_and(|since| now < since + self.probation());
+        let has_passed_enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get()) && !is_on_probation;
         if has_passed_enough {
+            self.returned_at = self.vote.is_some().then_some(now);
             self.vote = Some(grade);
             self.down_since = None;
+        }
+    }
+
+    /// Returns the time for which a node that is down has to pass its checks. Each return of a node that flaps costs
+    /// the requests that it has when it fails again.
+    fn probation(&self) -> Duration {
+        match self.flaps.checked_sub(FLAPS_FREE + 1) {
+            Some(doublings) => PROBATION_MIN
+                .saturating_mul(2_u32.saturating_pow(doublings))
+                .min(PROBATION_MAX),
+            None => Duration::ZERO,
         }
     }
 
@@ -600,6 +632,8 @@ impl CheckState {
 
     fn mark_down(&mut self, now: Instant) {
         if self.observing && self.vote != Some(Health::Down) {
+            let has_flapped = self.returned_at.take().is_some_and(|at| now < at + FLAPS_WITHIN);
+            self.flaps = if has_flapped { self.flaps.saturating_add(1) } else { 0 };
             self.vote = Some(Health::Down);
             self.down_since = Some(now);
             self.usage = ResourceUsage::default();

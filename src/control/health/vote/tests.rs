@@ -523,3 +523,25 @@ fn a_changed_result_shortens_the_check_interval() {
     state.apply_finding(&finding("good"), AFTER_SUSPICION, now);
     assert_eq!(state.check_interval(now), Some(CHANGING));
 }
+
+#[test]
+fn a_node_that_flaps_has_to_pass_its_checks_for_longer_each_time() {
+    let mut state = CheckState::new(&Check::default());
+    let mut now = sys::now();
+    let mut seconds_until_return = |up_for: Duration| {
+        now += up_for;
+        while state.vote != Some(Health::Down) {
+            state.apply_finding(&finding("503"), AFTER_SUSPICION, now);
+        }
+        let began = now;
+        while state.vote == Some(Health::Down) {
+            now += FAST;
+            state.apply_finding(&finding("good"), AFTER_SUSPICION, now);
+        }
+        (now - began).as_secs()
+    };
+
+    let while_flapping = [4; 9].map(|up_s| seconds_until_return(Duration::from_secs(up_s)));
+    assert_eq!(while_flapping, [0, 0, 2, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(seconds_until_return(FLAPS_WITHIN), 0);
+}

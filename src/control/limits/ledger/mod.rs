@@ -22,6 +22,11 @@ const COUNTED_FOR: Duration = Duration::from_secs(1);
 const EMPTY_REPORTS: u8 = 5;
 /// Time for which a silent peer keeps its places at nodes. It may only be cut off, and still use them.
 const PLACES_KEPT_FOR: Duration = Duration::from_secs(10);
+/// Number of reports for which a peer keeps its demand after its requests have waited. A place is idle for two reports
+/// when it moves to another peer, so it must not follow every short queue.
+const DEMAND_HELD_REPORTS: u8 = 10;
+/// The demand of a peer that could fill a node, as a multiple of its places, so that idle peers keep no spare ones.
+const FULL_DEMAND_TIMES: u32 = 16;
 
 /// The use of shared limits at one peer.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -48,6 +53,8 @@ pub(super) struct UseLedger {
     /// The keys whose concurrent requests are reported for as long as they have any.
     reported_keys: HashSet<SharedKey>,
     places: BTreeMap<NodeKey, PlaceUse>,
+    /// The number of further reports in which the demand for a node does not fall, after requests have waited for it.
+    demand_holds: BTreeMap<NodeKey, u8>,
     /// Number of reports that this peer still sends if they are empty.
     empty_reports_left: u8,
 }
@@ -122,10 +129,16 @@ impl UseLedger {
     /// Gives this peer its places at each node with `max_connections_total`.
     pub(super) fn divide_places(&mut self, own: &PeerId, view: &View) {
         let before = std::mem::take(&mut self.places);
+        self.demand_holds.retain(|_, reports| {
+            *reports -= 1;
+            *reports > 0
+        });
         for pool in view.pools() {
             let mut has_more = false;
-            for node in pool.instances.iter() {
-                let places = self.claim_places(own, pool, node, before.get(&node.key).copied().unwrap_or_default());
+            let node_count = pool.instances.iter().count();
+            for (position, node) in pool.instances.iter().enumerate() {
+                let previous_use = before.get(&node.key).copied().unwrap_or_default();
+                let places = self.claim_places(own, pool, node, rounding_of(position, node_count), previous_use);
                 has_more |= node.live.set_places(places);
             }
             if has_more {
@@ -136,7 +149,14 @@ impl UseLedger {
 
     /// Computes this peer's share of the node's `max_connections_total`, and records it for the next report. Returns
     /// the number of connections (places) that this peer may use, or 0 if the node has no such limit.
-    fn claim_places(&mut self, own_id: &PeerId, pool: &PoolView, node: &NodeView, previous_use: PlaceUse) -> u32 {
+    fn claim_places(
+        &mut self,
+        own_id: &PeerId,
+        pool: &PoolView,
+        node: &NodeView,
+        rounding: u8,
+        previous_use: PlaceUse,
+    ) -> u32 {
         let Some(total) = node.settings().max_connections_total else {
             return 0;
         };
@@ -144,7 +164,17 @@ impl UseLedger {
         let queued = u32::try_from(pool.live.queue.len()).unwrap_or(u32::MAX);
         // Without a queue, a full node is the only sign of further demand.
         let waiting = if node.is_full() { queued.max(1) } else { queued };
-        let own_use = previous_use.with_load(node.live.slots_in_use(), waiting);
+        let mut own_use = previous_use.with_load(node.live.slots_in_use(), waiting);
+        if waiting > 0 {
+            self.demand_holds.insert(node.key, DEMAND_HELD_REPORTS);
+        }
+        if self.demand_holds.contains_key(&node.key) && pool.live.in_flight() > 0 {
+            own_use.demand = own_use.demand.max(previous_use.demand);
+        }
+        // Peers that could each fill the node get equal shares. By the lengths of their queues, the shares would swing.
+        if waiting > 0 && own_use.in_use.saturating_add(waiting) >= total.get() {
+            own_use.demand = total.get().saturating_mul(FULL_DEMAND_TIMES);
+        }
 
         // Lists the uses of all peers, including this one, in the order of their ids.
         let of_peer = |peer: &PeerUse| peer.report.places.get(&node.key).copied();
@@ -156,7 +186,7 @@ impl UseLedger {
         let own_position = self.others.keys().take_while(|peer| *peer < own_id).count();
         uses.insert(own_position, own_use);
 
-        let own_share = divide(total.get(), &uses, own_position);
+        let own_share = divide(total.get(), &uses, own_position, rounding);
         self.places.insert(node.key, own_share);
         own_share.granted
     }
@@ -189,8 +219,8 @@ impl PlaceUse {
 
 /// Divides the `total` places (connections) of a node among the peers. Returns the use of the peer at `own_index`, with
 /// the places that it claims and the places that it may use now.
-fn divide(total: u32, uses: &[PlaceUse], own_index: usize) -> PlaceUse {
-    let share = fair_share(total, uses, own_index);
+fn divide(total: u32, uses: &[PlaceUse], own_index: usize, rounding: u8) -> PlaceUse {
+    let share = fair_share(total, uses, own_index, rounding);
 
     let others = uses.iter().enumerate().filter(|(index, _)| *index != own_index);
     let held_by_others = others.map(|(_, peer)| peer.in_use.max(peer.claimed).max(1));
@@ -209,15 +239,23 @@ fn divide(total: u32, uses: &[PlaceUse], own_index: usize) -> PlaceUse {
     }
 }
 
+/// Returns the fraction of a place, in 1/256, that is added before the shares of the node at this position are rounded
+/// down. If all nodes had the same, one peer would get the last place of each. Equal steps give each peer its part of them.
+fn rounding_of(position: usize, node_count: usize) -> u8 {
+    u8::try_from((2 * position + 1) * 128 / node_count).unwrap_or(u8::MAX)
+}
+
 /// Returns the places due to the peer at `index`. Each peer gets one place, and the spare places are divided by demand.
-fn fair_share(total: u32, uses: &[PlaceUse], index: usize) -> u32 {
+fn fair_share(total: u32, uses: &[PlaceUse], index: usize, rounding: u8) -> u32 {
     let spare = u64::from(total).saturating_sub(uses.len() as u64);
     let weight = |uses: &[PlaceUse]| uses.iter().map(|peer| u128::from(peer.demand) + 1).sum::<u128>();
     let total_weight = weight(uses);
 
     // Rounding running totals makes the shares add up, because all peers list `uses` in the same order. With 10 spare
     // places and three equal peers, the running totals are 3, 7 and 10, so the peers get 3, 4 and 3.
-    let rounded_spare_of = |peers: &[PlaceUse]| (u128::from(spare) * weight(peers) + total_weight / 2) / total_weight;
+    let rounded_spare_of = |peers: &[PlaceUse]| {
+        (u128::from(spare) * weight(peers) + total_weight * u128::from(rounding) / 256) / total_weight
+    };
     let spare_share = rounded_spare_of(&uses[..=index]) - rounded_spare_of(&uses[..index]);
     u32::try_from(1 + spare_share).unwrap_or(total)
 }

@@ -257,7 +257,7 @@ fn settle(total: u32, uses: &mut [PlaceUse; 3], load: impl Fn(usize, PlaceUse) -
         for own in 0..3 {
             let (mut known, (in_use, waiting)) = (heard, load(own, heard[own]));
             known[own] = heard[own].with_load(in_use, waiting);
-            uses[own] = divide(total, &known, own);
+            uses[own] = divide(total, &known, own, rounding_of(0, 1));
         }
         let taken: u32 = uses.iter().map(|of| of.in_use.max(of.granted)).sum();
         assert!(taken <= total.max(3), "{uses:?}");
@@ -298,4 +298,19 @@ fn a_peer_waits_until_the_connections_of_another_have_ended() {
         settle(30, &mut uses, |peer, _| [(0, 0), (1, 500), (0, 0)][peer]),
         [1, 28, 1]
     );
+}
+
+#[test]
+fn equally_busy_peers_get_equal_numbers_of_places_in_a_pool() {
+    let uses = [PlaceUse::default().with_load(1, 50); 3];
+    for node_count in [3, 6, 9, 30] {
+        let places_of = |peer| -> u32 {
+            let roundings = (0..node_count).map(|position| rounding_of(position, node_count));
+            roundings.map(|rounding| fair_share(4, &uses, peer, rounding)).sum()
+        };
+        assert_eq!(
+            [0, 1, 2].map(places_of),
+            [u32::try_from(node_count * 4 / 3).unwrap(); 3]
+        );
+    }
 }

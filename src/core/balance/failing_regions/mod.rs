@@ -5,6 +5,8 @@
 //! fails (`window.rs`) first sends samples of its traffic elsewhere, and loses the rest only if the samples succeed
 //! (`trial.rs`). The traffic returns in the same way. Samples are ordinary requests, and are sent once.
 //! `detour.rs` has the result, which `view/detours/` applies to picks.
+//!
+//! The backup nodes of a pool count as one more region, which gets samples last and sends none.
 
 mod detour;
 mod streak;
@@ -103,6 +105,9 @@ impl RegionFailureDetector {
         let may_move = may_move && self.regions.len() > 1;
         let mut failing_regions = Vec::new();
         for region in &mut self.regions {
+            if region.name == *RegionName::backups() {
+                continue;
+            }
             if may_move {
                 region.advance(now);
             } else {
@@ -163,10 +168,12 @@ impl RegionFailureDetector {
                 node.latest = new;
             }
 
-            let survey = &mut find_or_add(&mut self.regions, stats.region).survey;
+            let survey = &mut find_or_add(&mut self.regions, group_of(stats)).survey;
             survey.new = survey.new.plus(new);
             survey.nodes += 1;
-            survey.has_backup |= stats.is_backup;
+            if stats.is_backup {
+                find_or_add(&mut self.regions, stats.region).survey.has_backup = true;
+            }
         }
 
         self.regions.retain(|region| region.survey.nodes > 0);
@@ -183,7 +190,7 @@ impl RegionFailureDetector {
         let mut has_working_node = false;
         for stats in all_stats.iter().filter(|stats| stats.is_in_use) {
             let node = self.nodes.entry(stats.node).or_default();
-            let region = find_or_add(&mut self.regions, stats.region);
+            let region = find_or_add(&mut self.regions, group_of(stats));
             if node.is_updated {
                 node.region_position = region.window.position();
                 node.pool_position = self.pool.position();
@@ -290,6 +297,14 @@ impl RegionOutcomes {
             self.avoided.clear();
             self.trial = Some(RegionTrial::new(DetourStage::Leaving, self.survey.new.finished(), now));
         }
+    }
+}
+
+fn group_of<'r>(stats: &NodeStats<'r>) -> &'r RegionName {
+    if stats.is_backup {
+        RegionName::backups()
+    } else {
+        stats.region
     }
 }
 

@@ -371,8 +371,8 @@ impl OutlierDetector {
         0.5_f64.powf(half_lives).max(decay_min)
     }
 
-    /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
-    /// excluded.
+    /// Updates the counters and returns the new share of each node. `is_busy`: every node that works at all is
+    /// needed, so only those that fail most requests are excluded.
     pub fn update(&mut self, all_stats: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
         self.update_histories(all_stats, now);
 
@@ -410,7 +410,14 @@ impl OutlierDetector {
 
     /// Excludes the nodes that fail far more than the others, up to [`Self::exclusion_limit`].
     fn exclude_outliers(&mut self, in_use: &[&NodeStats<'_>], is_busy: bool, now: Instant) {
-        let excluded_max = self.exclusion_limit(in_use, is_busy);
+        let excluded_max = self.exclusion_limit(in_use);
+        if is_busy {
+            for record in self.nodes.values_mut() {
+                if record.excluded_until.is_some() && !record.is_failing() {
+                    record.reset(now);
+                }
+            }
+        }
 
         let mut excluded: Vec<(Instant, NodeKey)> = in_use
             .iter()
@@ -426,6 +433,7 @@ impl OutlierDetector {
         }
 
         let mut outliers: Vec<NodeKey> = self.find_outliers(in_use);
+        outliers.retain(|node| !is_busy || self.nodes.get(node).is_some_and(OutlierHistory::is_failing));
         outliers.truncate(excluded_max - excluded.len());
         for node in outliers {
             if let Some(record) = self.nodes.get_mut(&node) {
@@ -436,13 +444,13 @@ impl OutlierDetector {
 
     /// Returns how many nodes may be excluded at a time: a third of the main nodes, but at least one if another node,
     /// even a backup node, can take the requests.
-    fn exclusion_limit(&self, in_use: &[&NodeStats<'_>], is_busy: bool) -> usize {
+    fn exclusion_limit(&self, in_use: &[&NodeStats<'_>]) -> usize {
         let main_node_count = in_use.iter().filter(|stats| !stats.is_backup).count();
         let records = in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
         let mut serving = records.filter(|record| record.excluded_until.is_none());
         // An exclusion is useless if the remaining nodes fail too, or if none remains.
         let are_others_failing = serving.all(OutlierHistory::is_failing);
-        if in_use.len() < 2 || is_busy || are_others_failing {
+        if in_use.len() < 2 || are_others_failing {
             0
         } else {
             (main_node_count / 3).max(1)

@@ -196,7 +196,7 @@ fn no_node_is_excluded_if_all_start_to_fail() {
 }
 
 #[test]
-fn an_exclusion_ends_if_the_other_nodes_fail_or_are_full() {
+fn an_exclusion_ends_if_the_other_nodes_fail() {
     let pool_with_exclusion = || {
         let mut pool = Pool::new(&[1.0, 0.0]);
         pool.run(5.0, 100.0);
@@ -208,15 +208,24 @@ fn an_exclusion_ends_if_the_other_nodes_fail_or_are_full() {
     pool.run(1.0, 100.0);
     assert_eq!(pool.nodes[0].excluded_until, None, "the other node fails now");
     let mut pool = pool_with_exclusion();
-    pool.is_busy = true;
-    pool.update_detector();
-    assert_eq!(pool.excluded(), [0; 0], "all slots are in use");
-    let mut pool = pool_with_exclusion();
     pool.nodes[0].is_suspect = true;
     pool.update_detector();
     pool.nodes[0].is_suspect = false;
     pool.update_detector();
     assert_eq!(pool.excluded(), [0], "a disproved suspicion does not end the exclusion");
+}
+
+#[test]
+fn a_full_pool_takes_back_only_a_node_that_serves_most_of_its_requests() {
+    for (failure_rate, expected) in [(0.25, &[][..]), (1.0, &[0])] {
+        let mut pool = Pool::new(&[failure_rate, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]);
+        pool.run(10.0, 1_000.0);
+        assert_eq!(pool.excluded(), [0], "{failure_rate}");
+
+        pool.is_busy = true;
+        pool.update_detector();
+        assert_eq!(pool.excluded(), expected, "{failure_rate}");
+    }
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Queue of requests that wait for a slot when every node is full: bounded, first in first out, shared by all workers.
+//! Queue of requests that wait for a slot when every node is full or at its learned limit: bounded, first in first out,
+//! shared by all workers.
 //!
 //! A queued request gets a *turn*: permission to try for a slot. Each released slot makes one turn, for the first
 //! request in the queue without one. If a request cannot use the slot, because it is at a node that this request may
@@ -9,6 +10,9 @@
 //! Thousands of requests may wait for one node, because their sessions belong to it. They name it with
 //! [`QueuePosition::keep_waiting_for`], and get no turns for slots at other nodes. If such a request finds its node
 //! full in its turn, another request has taken the slot, and the turn ends.
+//!
+//! A request that a learned limit holds back says so with [`QueuePosition::keep_held`]. Those behind it have waited less,
+//! so the limit holds them too, and its turn passes them over.
 //!
 //! A request that finds a queue, or every node full, calls [`RequestQueue::wait`]. Then, until it is served or its
 //! timeout has expired, it awaits the [`QueuePosition`], loads the current view and tries to take a slot. On success it
@@ -24,6 +28,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use super::node_activity::NodeActivity;
 use crate::sys;
@@ -50,6 +55,8 @@ struct QueueState {
     turnless_from: u64,
     /// Number of turns in use.
     turns: usize,
+    /// Number of requests with a [`Waiter::held_since`].
+    held: usize,
     /// Number of slots that were released so far while requests waited. A change of the usable nodes counts as one.
     releases: u64,
     /// Number of the last released slot that no request without a turn could use; 0: there is none. A request whose
@@ -64,6 +71,8 @@ struct Waiter {
     state: WaiterState,
     /// Number of slots that had been released when the last turn of the request began.
     releases_before_turn: u64,
+    /// Arrival of the request, if a learned limit has held it back in its last turn.
+    held_since: Option<Instant>,
     waker: Option<Waker>,
 }
 
@@ -92,6 +101,8 @@ struct SlotOffer {
     slot: ReleasedSlot,
     /// Number of slots that were released so far, with this one.
     number: u64,
+    /// True if a request was held back in spite of the slot.
+    skips_held: bool,
 }
 
 /// The error if the queue has reached its maximum length.
@@ -112,6 +123,11 @@ pub struct QueuePosition {
 impl RequestQueue {
     /// Adds a request at the end of the queue, unless `max` requests wait already.
     pub fn wait(&self, max: u32) -> Result<QueuePosition, QueueFullError> {
+        self.join(max, None)
+    }
+
+    /// Adds a request like [`Self::wait`]. `held_since`: its arrival, if a learned limit holds it back.
+    pub fn join(&self, max: u32, held_since: Option<Instant>) -> Result<QueuePosition, QueueFullError> {
         let mut state = self.0.lock();
         if state.waiting.len() >= usize::try_from(max).unwrap_or(usize::MAX) {
             return Err(QueueFullError);
@@ -124,9 +140,11 @@ impl RequestQueue {
             Waiter {
                 state: WaiterState::Fresh,
                 releases_before_turn: 0,
+                held_since,
                 waker: None,
             },
         );
+        state.held += usize::from(held_since.is_some());
 
         // A turn is the permission to try for a slot. The new request gets a turn at once only if no request is trying,
         // or if a released slot is left over. Otherwise it could take the slot that an earlier request was woken for.
@@ -153,6 +171,34 @@ impl RequestQueue {
         }
         let waker = self.0.lock().offer_slot(ReleasedSlot::at(node));
         wake(waker);
+    }
+
+    /// Gives a turn to the first request without one, if a learned limit holds any back: a worker may be free now.
+    pub fn wake_held(&self) {
+        if self.0.length.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        let mut state = self.0.lock();
+        // A request that has a turn may be about to be held.
+        let waker = (state.held > 0 || state.turns > 0).then(|| state.offer_slot(ReleasedSlot::Anywhere));
+        drop(state);
+        wake(waker.flatten());
+    }
+
+    /// Returns the arrival of the first request that a learned limit holds back.
+    pub fn held_since(&self) -> Option<Instant> {
+        let state = self.0.lock();
+        let mut arrivals = state.waiting.values().filter_map(|waiter| waiter.held_since);
+        (state.held > 0).then(|| arrivals.next()).flatten()
+    }
+
+    /// Returns the number of requests that wait for a slot, and not for a learned limit.
+    pub fn waiting_for_slots(&self) -> usize {
+        if self.is_empty() {
+            return 0;
+        }
+        let state = self.0.lock();
+        state.waiting.len() - state.held
     }
 
     /// Lets each queued request try once more, one after the other, after the set of usable nodes has changed.
@@ -194,20 +240,35 @@ impl RequestQueue {
 impl QueuePosition {
     /// Ends a turn without success. The request keeps its position, and the future resolves again at its next turn.
     pub fn keep_waiting(&mut self) {
-        self.end_turn_without_slot(None);
+        self.end_turn_without_slot(None, None);
+    }
+
+    /// Ends a turn like [`Self::keep_waiting`], for a request that a learned limit has held back since its arrival. The
+    /// limit yields with time, so call [`Self::try_now`] at intervals.
+    pub fn keep_held(&mut self, arrived_at: Instant) {
+        self.end_turn_without_slot(None, Some(arrived_at));
+    }
+
+    /// Gives the request a turn, whatever the others do.
+    pub fn try_now(&mut self) {
+        let mut state = self.queue.lock();
+        let waiter = state.waiting.get(&self.ticket);
+        if waiter.is_some_and(|waiter| !matches!(waiter.state, WaiterState::Turn(_))) {
+            state.give_turn(self.ticket, None);
+        }
     }
 
     /// Ends a turn like [`Self::keep_waiting`], for a request that can only use slots at `node`, all `max_in_flight` of
     /// which are taken. If another node becomes possible, call [`Self::request_another_turn`].
     pub fn keep_waiting_for(&mut self, node: &NodeActivity, max_in_flight: u32) {
-        self.end_turn_without_slot(Some((node, max_in_flight)));
+        self.end_turn_without_slot(Some((node, max_in_flight)), None);
     }
 
     /// Ends the turn of a request that has found no slot, and wakes the next request. If a slot may have become free
     /// meanwhile, the request keeps its turn instead, and tries again.
     ///
     /// `required_node`: the only node that the request can use, with its number of slots; `None`: any node will do.
-    fn end_turn_without_slot(&mut self, required_node: Option<(&NodeActivity, u32)>) {
+    fn end_turn_without_slot(&mut self, required_node: Option<(&NodeActivity, u32)>, held_since: Option<Instant>) {
         let mut state = self.queue.lock();
         let releases = state.releases;
         let last_unclaimed_release = state.last_unclaimed_release;
@@ -229,6 +290,12 @@ impl QueuePosition {
 
         let awaited_slot = required_node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
         waiter.state = WaiterState::Tried(awaited_slot);
+        let was_held = std::mem::replace(&mut waiter.held_since, held_since).is_some();
+        state.held = state.held + usize::from(held_since.is_some()) - usize::from(was_held);
+        let offer = offer.map(|offer| SlotOffer {
+            skips_held: offer.skips_held || held_since.is_some(),
+            ..offer
+        });
         // The next search for a request without a turn must not skip this request.
         state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
@@ -269,10 +336,18 @@ impl QueuePosition {
             return;
         };
 
+        let was_held = waiter.held_since.is_some();
+        state.held -= usize::from(was_held);
+
         let mut waker = None;
         if let WaiterState::Turn(offer) = waiter.state {
             state.end_turn();
-            waker = if is_served {
+            waker = if was_held {
+                // The requests behind this one were passed over, and there may be room for more than one.
+                state
+                    .offer_slot(ReleasedSlot::Anywhere)
+                    .or_else(|| state.give_turn_to_untried())
+            } else if is_served {
                 state.give_turn_to_untried()
             } else {
                 state.pass_on_turn(self.ticket, offer)
@@ -324,9 +399,10 @@ impl Waiter {
     fn may_get_turn(&self, offer: Option<SlotOffer>) -> bool {
         match (self.state, offer) {
             (WaiterState::Fresh, _) => true,
-            (WaiterState::Tried(wanted), Some(SlotOffer { slot, number })) => {
-                let is_wanted = wanted == slot || wanted == ReleasedSlot::Anywhere;
-                is_wanted && self.releases_before_turn < number
+            (WaiterState::Tried(wanted), Some(offer)) => {
+                let is_wanted = wanted == offer.slot || wanted == ReleasedSlot::Anywhere;
+                let is_skipped = offer.skips_held && self.held_since.is_some();
+                is_wanted && !is_skipped && self.releases_before_turn < offer.number
             }
             (WaiterState::Tried(_), None) | (WaiterState::Turn(_), _) => false,
         }
@@ -360,8 +436,12 @@ impl QueueState {
     /// Gives a turn for a slot that was just released.
     fn offer_slot(&mut self, slot: ReleasedSlot) -> Option<Waker> {
         self.releases += 1;
-        let number = self.releases;
-        self.give_next_turn(0, Some(SlotOffer { slot, number }))
+        let offer = SlotOffer {
+            slot,
+            number: self.releases,
+            skips_held: false,
+        };
+        self.give_next_turn(0, Some(offer))
     }
 
     /// Lets the next request that can use the offered slot try for it, and returns the waker of that request. Without
@@ -401,6 +481,11 @@ impl QueueState {
     /// Passes an unsuccessful turn on to the next request behind `ticket`. It ends once every request that may use the
     /// slot has tried.
     fn pass_on_turn(&mut self, ticket: u64, offer: Option<SlotOffer>) -> Option<Waker> {
+        // In overload, thousands are held, and a search through all of them would find nobody.
+        let are_all_skipped = offer.is_some_and(|offer| offer.skips_held) && self.held == self.waiting.len();
+        if are_all_skipped {
+            return self.give_turn_to_untried();
+        }
         self.give_next_turn(ticket + 1, offer)
     }
 

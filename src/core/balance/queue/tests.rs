@@ -308,3 +308,48 @@ fn threads_lose_no_wake_up_and_never_exceed_the_slots() {
     assert!(max_in_flight.load(Ordering::Relaxed) <= SLOTS);
     assert!(waits.load(Ordering::Relaxed) > 0, "no request waited in the queue");
 }
+
+#[test]
+fn a_turn_passes_over_the_requests_behind_one_that_is_held() {
+    let queue = RequestQueue::default();
+    let arrived_at = sys::now();
+    let has_turn = |position: &mut QueuePosition| {
+        Pin::new(position)
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_ready()
+    };
+    let mut positions: Vec<QueuePosition> = Vec::new();
+    for is_held in [true, true, false] {
+        let mut position = queue.wait(9).unwrap();
+        assert!(has_turn(&mut position));
+        if is_held {
+            position.keep_held(arrived_at);
+        } else {
+            position.keep_waiting();
+        }
+        positions.push(position);
+    }
+    assert_eq!((queue.held_since(), queue.waiting_for_slots()), (Some(arrived_at), 1));
+    let turns = |positions: &mut [QueuePosition]| positions.iter_mut().map(has_turn).collect::<Vec<bool>>();
+
+    queue.wake_held();
+    assert_eq!(turns(&mut positions), [true, false, false]);
+    positions[0].keep_held(arrived_at);
+    assert_eq!(turns(&mut positions), [false, false, true]);
+    positions[2].keep_waiting();
+
+    positions[0].try_now();
+    positions.remove(0).finish();
+    assert_eq!(turns(&mut positions), [true, false], "there may be room for two");
+    positions.clear();
+    assert_eq!(queue.held_since(), None);
+}
+
+#[test]
+fn a_request_that_a_learned_limit_holds_never_counts_as_waiting_for_a_slot() {
+    let queue = RequestQueue::default();
+    let position = queue.join(9, Some(sys::now())).unwrap();
+    assert_eq!((queue.len(), queue.waiting_for_slots()), (1, 0));
+    drop(position);
+    assert_eq!(queue.held_since(), None);
+}

@@ -257,7 +257,7 @@ fn in_flight_counts_of_other_peers_follow_reordered_nodes() {
         &[pool("new", &["x"]), pool("web", &["c", "b"])],
         now,
     );
-    changed.update_peer_load(now);
+    changed.update_peer_load(Duration::ZERO, now);
     let load_of = |node: &str| changed.node(&id(node)).unwrap().1.live.in_flight_elsewhere();
     assert_eq!((load_of("c"), load_of("b"), load_of("x")), (7, 0, 0));
 }

@@ -1,4 +1,4 @@
-//! Sends the requests for a failing region to other regions, as [`crate::balance::RegionFailureDetector`] has decided.
+//! Sends the requests for a failing region to other regions or to backup nodes, as [`crate::balance::RegionFailureDetector`] has decided.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::node_view::NodeView;
 use super::pick::{AttemptedNodes, PickRequest, PickedNode};
 use super::shifts::is_worth_leaving_for;
 use super::snapshot::{PoolView, View};
-use super::tiers::RegionTiers;
+use super::tiers::{RegionTiers, Tier};
 use crate::balance::Detour;
 use crate::model::RegionName;
 use crate::sys::Rng;
@@ -15,16 +15,20 @@ use crate::sys::Rng;
 #[derive(Clone, Debug)]
 pub(super) struct AvoidedRegions {
     names: Arc<[RegionName]>,
-    tiers: Arc<RegionTiers>,
+    /// `None`: all nodes are in the region of the detour.
+    tiers: Option<Arc<RegionTiers>>,
+    backups: Arc<Tier>,
 }
 
 impl AvoidedRegions {
     #[cold]
     pub(super) fn contains_node(&self, key: u64) -> bool {
-        self.tiers
-            .of_node
-            .get(&key)
-            .is_some_and(|region| self.names.contains(region))
+        if self.backups.picker.has_candidate(key) {
+            return self.names.contains(RegionName::backups());
+        }
+        let is_avoided =
+            |tiers: &Arc<RegionTiers>| tiers.of_node.get(&key).is_some_and(|name| self.names.contains(name));
+        self.tiers.as_ref().is_none_or(is_avoided)
     }
 }
 
@@ -48,7 +52,7 @@ impl View {
         let is_bound = request
             .regions
             .is_some_and(|choice| choice.strict && choice.prefer.iter().all(|name| detour.avoided.contains(name)));
-        if is_bound || attempted.ignores_detours {
+        if is_bound || attempted.ignores_detours || picked.node().settings().backup {
             return picked;
         }
 
@@ -91,7 +95,8 @@ impl View {
         excluded.add(picked);
         excluded.avoided_regions = Some(Box::new(AvoidedRegions {
             names: Arc::clone(&detour.avoided),
-            tiers: Arc::clone(pool.tiers.regions.as_ref()?),
+            tiers: pool.tiers.regions.clone(),
+            backups: Arc::clone(&pool.tiers.backup),
         }));
 
         // A shifted region comes last, but is better than a failure.

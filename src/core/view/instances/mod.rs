@@ -103,7 +103,7 @@ impl Instances {
             let instance = &self[position];
             order.push(Candidate {
                 is_last: instance.share < 1.0 && rng.fraction() >= instance.share,
-                load: f64::from(instance.live.load_everywhere()) / instance.effective_weight,
+                load: f64::from(instance.live.load()) / instance.effective_weight,
                 tie_breaker: rng.fraction(),
                 position,
             });

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::node_view::NodeView;
-use super::pick::{Affinity, AttemptedNodes, PickRequest, PickedNode, UnavailableError};
+use super::pick::{Affinity, AttemptedNodes, PickContext, PickRequest, PickedNode, UnavailableError};
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
 use crate::balance::hash::hash_bytes;
@@ -41,6 +41,9 @@ impl View {
         request: &PickRequest<'_>,
         attempted: &AttemptedNodes,
     ) -> Option<Result<PickedNode, UnavailableError>> {
+        if self.is_session_held(pool, request, attempted) {
+            return Some(Err(UnavailableError::Busy));
+        }
         if let Affinity::Key(hash) = request.ask.stick {
             return pool.pick_by_session_hash(hash, &self.regions, request, attempted, None);
         }
@@ -51,6 +54,22 @@ impl View {
             PoolView::charge_region(picked.node(), &self.regions, request, attempted);
         }
         Some(settled)
+    }
+
+    /// Returns whether the request waits because the node of its session is at its learned limit.
+    fn is_session_held(&self, pool: &PoolView, request: &PickRequest<'_>, attempted: &AttemptedNodes) -> bool {
+        let PickContext { work, stick, now, .. } = request.ask;
+        let pace = &pool.live.pace;
+        if stick != Affinity::Free
+            && let Some(work) = work
+            && pace.is_overloaded(now)
+            && pool.may_hold(&work)
+            && let Some(index) = self.find_session_node(pool, request, attempted)
+            && let Some(node) = pool.find_usable_session_node(index, request.regions, &self.regions, attempted)
+        {
+            return pace.must_wait_for(&node.live.pace, &work, now);
+        }
+        false
     }
 
     /// Returns the node that the request's session belongs to, if the session can stay there.

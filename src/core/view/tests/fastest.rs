@@ -41,7 +41,9 @@ fn a_node_without_a_speed_counts_as_average() {
 fn a_busy_node_is_relieved_but_an_idle_slow_node_is_not_flooded() {
     let view = slow_and_fast(Strategy::Fastest, &[("a", "U"), ("b", "U")]);
     let equal = with_speed(&view, "a", Some(50.0));
-    view.pools[0].nodes[1].live.set_in_flight_at_other_peers(500);
+    view.pools[0].nodes[1]
+        .live
+        .set_in_flight_at_other_peers(500, Duration::ZERO);
     assert_near(&shares(&view, 10_000, 1), &[0.075], 0.015, "slow");
     assert_near(&shares(&equal, 10_000, 1), &[0.75], 0.02, "equal");
 }

@@ -4,6 +4,7 @@ mod across_regions;
 mod building;
 mod fastest;
 mod health_score;
+pub(super) mod pace;
 mod preferred_node;
 mod retries;
 mod services;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::node_view::NodeView;
-use super::pick::{AttemptedNodes, PickContext, PickRequest, PickedNode, UnavailableError};
+use super::pick::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 use super::regions::Regions;
-use super::snapshot::{PoolView, View};
+use super::snapshot::PoolView;
 use super::tiers::{NodeRank, RegionTiers, node_rank};
 use crate::balance::NodeActivity;
 use crate::model::{RegionName, RegionStrategy};
@@ -25,28 +25,6 @@ struct RegionPick<'a> {
     was_guest: bool,
     /// Picked node, or the reason why there is none.
     picked: Result<PickedNode, UnavailableError>,
-}
-
-impl View {
-    /// Calls [`View::pick_node`] with the current time: the request may have waited since it arrived, or may have been
-    /// sent elsewhere first. Reads the clock only if a region has a capacity, which is a rate.
-    pub fn pick_node_with_clock(
-        &self,
-        request: &PickRequest<'_>,
-        attempted: &AttemptedNodes,
-        rng: &mut Rng,
-        clock: impl FnOnce() -> Instant,
-    ) -> Result<PickedNode, UnavailableError> {
-        if !self.limits_regions() {
-            return self.pick_node(request, attempted, rng);
-        }
-
-        let ask = PickContext {
-            now: clock(),
-            ..request.ask
-        };
-        self.pick_node(&PickRequest { ask, ..*request }, attempted, rng)
-    }
 }
 
 impl PoolView {
@@ -67,8 +45,8 @@ impl PoolView {
             None => self.pick_in_only_region(regions, request, attempted, rng),
         };
 
-        // After `Full`, the request waits in the queue and picks again. Only its final pick counts as demand.
-        let is_final = !matches!(picked, Err(UnavailableError::Full));
+        // After `Full` and `Busy`, the request waits in the queue and picks again. Only its final pick counts as demand.
+        let is_final = !matches!(picked, Err(UnavailableError::Full | UnavailableError::Busy));
         if is_final {
             let is_retry = !attempted.is_empty();
             if was_guest {
@@ -169,12 +147,12 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> RegionPick<'a> {
-        let hash = self.strategy_hash(&request.ask);
+        let input = self.pick_input(&request.ask);
         let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
 
         let mut first_choice = None;
         let mut was_guest = false;
-        let mut has_region_with_full_nodes = false;
+        let mut lacking = None;
         let mut has_region_over_capacity = false;
         for name in self.regions_to_try(by_region, regions, request, rng) {
             let Some(tier) = by_region.tiers.get(name) else {
@@ -184,10 +162,17 @@ impl PoolView {
                 first_choice = Some(name);
             }
 
-            let picked = match self.pick_in_tier(tier, hash, rng, is_allowed) {
+            let picked = match self.pick_in_tier(tier, input, rng, is_allowed) {
                 Some(Ok(picked)) => picked,
-                Some(Err(_all_nodes_full)) => {
-                    has_region_with_full_nodes = true;
+                Some(Err(UnavailableError::Busy)) => {
+                    lacking = Some(UnavailableError::Busy);
+                    if self.may_spill(&request.ask) {
+                        continue;
+                    }
+                    break;
+                }
+                Some(Err(all_nodes_full)) => {
+                    lacking = lacking.or(Some(all_nodes_full));
                     continue;
                 }
                 // This region has no node that the request may use.
@@ -208,14 +193,14 @@ impl PoolView {
             has_region_over_capacity = true;
         }
 
-        // `Full` comes first, because the request can then wait in the queue for a node.
+        // `Full` and `Busy` come first, because the request can then wait in the queue for a node.
         // Backup nodes and last resorts are tried only if no region has a usable node for this request.
-        let picked = if has_region_with_full_nodes {
-            Err(UnavailableError::Full)
+        let picked = if let Some(error) = lacking {
+            Err(error)
         } else if has_region_over_capacity {
             Err(UnavailableError::OverCapacity)
         } else if let Some(choice) = request.regions.filter(|choice| choice.strict) {
-            self.pick_fallback_in_regions(choice, hash, attempted, rng)
+            self.pick_fallback_in_regions(choice, input, attempted, rng)
         } else {
             self.pick_node(&request.ask, attempted, rng)
         };

@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::balance::RetryPermit;
+use evenkeel_core::balance::{RetryPermit, SUSPECTED_MIN};
 use evenkeel_core::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
@@ -249,6 +249,11 @@ impl RequestSender<'_, '_> {
             self.clock.continue_by = None;
         }
 
+        if waits_for == PumpSide::Source {
+            // The client decides how long such a request takes, so it is a stream.
+            self.upstream.picked.end_work();
+        }
+
         let progress = upload.progress();
         let is_blocked_by_node = waits_for == PumpSide::Sink;
         let was_blocked_by_node = self.clock.held_up_since.is_some();
@@ -360,6 +365,7 @@ impl RequestSender<'_, '_> {
             ClientPresence::Ended => {
                 let now = sys::now();
                 self.client_ended = true;
+                self.record_departure(now);
                 self.count_failure_if_hanging(now);
                 self.stop_silence_check();
                 self.connection.timer.set_deadline_if_earlier(now + HALF_CLOSED_TIMEOUT);
@@ -377,7 +383,7 @@ impl RequestSender<'_, '_> {
             && self.upstream.connection.setup.carrier.is_none()
             && SilenceMonitor::is_hanging(live, sent, now)
         {
-            self.upstream.picked.count_exchange_failure();
+            self.upstream.picked.count_exchange_failure(now);
         }
     }
 
@@ -576,6 +582,9 @@ impl RequestSender<'_, '_> {
         // If the connection leads through another peer, that peer may be silent, so the node is not judged yet.
         if let Some(until) = doubted_until {
             return self.wait_until(until.min(deadline));
+        }
+        if fully_sent_at.is_some_and(|sent_at| self.upstream.picked.is_usual_wait(now - sent_at)) {
+            return self.wait_until(deadline.min(now + SUSPECTED_MIN / 2));
         }
 
         let node = self.upstream.picked.node();

@@ -44,16 +44,27 @@ impl RequestSender<'_, '_> {
     }
 
     /// Records the response time or the failure of the current node.
-    fn update_node_statistics(&self, sent: &SendResult, now: Instant) {
+    fn update_node_statistics(&mut self, sent: &SendResult, now: Instant) {
+        if matches!(sent, SendResult::Answered)
+            && let UploadState::Ended(ended) = &self.upload
+        {
+            let status = grpc::status_for_node(&self.connection.exchange);
+            self.upstream
+                .picked
+                .record_response(status, *ended, now, !self.client_ended);
+            return;
+        }
+
+        match sent {
+            SendResult::Answered | SendResult::Switched => self.upstream.picked.end_work(),
+            SendResult::ClientGone | SendResult::Failed(AttemptError::Timeout, _) if !self.client_ended => {
+                self.record_departure(now);
+            }
+            _ => {}
+        }
+
         let node = self.upstream.picked.node();
         match (sent, &self.upload) {
-            (SendResult::Answered, UploadState::Ended(ended)) => {
-                let time = now.saturating_duration_since(*ended);
-                node.live
-                    .record_response_time(grpc::status_for_node(&self.connection.exchange), time);
-                node.live.note_response(*ended, now);
-                self.upstream.picked.pool().live.times.note(time);
-            }
             // The response came before the end of the upload, so its time says nothing about the node.
             (SendResult::Answered | SendResult::Switched, _) => {
                 node.live.note_response(now, now);
@@ -68,7 +79,7 @@ impl RequestSender<'_, '_> {
                 }
             }
             (SendResult::Failed(failure, _), _) if self.is_node_failure(*failure) => {
-                self.upstream.picked.count_exchange_failure();
+                self.upstream.picked.count_exchange_failure(now);
                 // A connection that breaks after it was established is no proof of a failure. Otherwise a single bad
                 // request could take every node out of service. A health check decides.
                 if *failure == AttemptError::Broken && !self.upstream.connection.has_received {
@@ -76,6 +87,15 @@ impl RequestSender<'_, '_> {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Records that the response comes too late for the client, if the node has the whole request.
+    pub(super) fn record_departure(&self, now: Instant) {
+        if let UploadState::Ended(sent_at) = self.upload {
+            self.upstream
+                .picked
+                .record_departure(now.saturating_duration_since(sent_at), now);
         }
     }
 

@@ -6,6 +6,8 @@
 //! is only slow, and the request continues to wait. A node that does not continue an upload is suspected in the same
 //! way, but the upload stays there. So does every request that is not a read, because the node may still carry it out.
 //!
+//! A request of a costly kind suspects no node within the time that its kind usually takes.
+//!
 //! A server with a single process does not respond to the check either while it works on a request. So the peer learns
 //! for how long a node is usually silent: see [`evenkeel_core::balance::SilenceHistory`].
 //!

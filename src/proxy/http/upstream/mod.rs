@@ -40,6 +40,7 @@ use super::send::{self, SendResult};
 use super::status_reply::StatusReply;
 use super::subrequest::{self, BodyHandling, Subrequest};
 use super::upstream_connection::UpstreamConnection;
+use crate::attempts::RetryDecision;
 use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectError, ConnectionNeeds, reuse_or_connect};
 use crate::pick::NoNodeError;
@@ -70,7 +71,8 @@ pub(super) async fn forward_with_retries(
     target: &UpstreamTarget<'_>,
     first: Option<PickedNode>,
 ) -> PoolOutcome {
-    let inputs = PickInputs::from_request(&connection.context, &connection.exchange, target);
+    let inputs = PickInputs::from_request(&connection.context, &connection.exchange, target)
+        .with_work(&connection.exchange.request);
     let mut request = PendingRequest::new(target, &inputs);
 
     let mut picked = match first {
@@ -189,16 +191,21 @@ async fn try_node(
     }
 }
 
-/// Discards the error response of a node, counts a retry, and pauses before another node gets the request.
+/// Discards the error response of a node, counts a retry, and may pause before another node gets the request.
 async fn prepare_retry_after_response(
     connection: &mut ClientConnection<'_>,
     request: &mut PendingRequest<'_>,
     upstream: UpstreamRequest,
 ) {
     request.discard_response(connection, upstream);
-    request.attempts.count_retry();
     request.fresh_only = false;
-    pause_before_retry(&connection.context).await;
+    if request
+        .attempts
+        .count_retry_after_status(connection.exchange.response.status)
+        == RetryDecision::AfterPause
+    {
+        pause_before_retry(&connection.context).await;
+    }
 }
 
 /// Closes the connection to the node on which a request has failed, and decides whether another attempt follows.
@@ -382,7 +389,7 @@ pub(super) fn drain_response(connection: &ClientConnection<'_>, upstream: Upstre
 fn reply_for_pick_error(no_node: NoNodeError) -> StatusReply {
     match no_node {
         NoNodeError::Unusable | NoNodeError::NoPrimary => StatusReply::NO_NODE,
-        NoNodeError::QueueFull | NoNodeError::QueueTimeout => StatusReply::FULL,
+        NoNodeError::QueueFull | NoNodeError::QueueTimeout | NoNodeError::Overload => StatusReply::FULL,
         NoNodeError::OverCapacity => StatusReply::OVER_CAPACITY,
         NoNodeError::Waking => StatusReply::WAKING,
     }

@@ -10,7 +10,7 @@ use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableEr
 
 use super::{NextAttempt, PoolOutcome};
 use crate::attempts::{Attempts, RetryDecision};
-use crate::client_disconnect::run_until_disconnect;
+use crate::client_disconnect::wait_unless_gone;
 use crate::connect::{ConnectError, report_connect_failure};
 use crate::http::client_connection::{ClientConnection, ConnectionContext};
 use crate::http::error_pages;
@@ -94,7 +94,9 @@ impl<'w> PendingRequest<'w> {
         } = connection;
         let is_browser = || exchange.request.wants_page();
         let pick = pick_or_wait(worker, listener, &self.pick_request, self.attempts.nodes(), is_browser);
-        run_until_disconnect(client, timer, &worker.buffers, pin!(pick)).await
+        let request = &exchange.request;
+        let may_ask_since = (!request.is_http10 && !request.expects_continue).then_some(exchange.began);
+        wait_unless_gone(client, timer, &worker.buffers, may_ask_since, pin!(pick)).await
     }
 
     /// Records the response whose head was received, and decides what to do with it.
@@ -131,7 +133,7 @@ impl<'w> PendingRequest<'w> {
         exchange.routed.cookie = self.inputs.new_session_cookie(context.worker, picked, is_secure);
     }
 
-    /// Picks a node that may give a better response: in the same pool after 502 or 503, which takes a retry permit, or
+    /// Picks a node that may give a better response: in the same pool after a status of its `retry_on`, which takes a retry permit, or
     /// else in the fallback pool. Returns `None` if there is no such node or the request may not be sent again.
     fn find_better_node(
         &mut self,
@@ -140,13 +142,13 @@ impl<'w> PendingRequest<'w> {
         upstream: &UpstreamRequest,
     ) -> Option<ResponseAction> {
         let status = exchange.response.status;
-        let is_unavailable = matches!(status, 502 | 503);
+        let method = &exchange.request.method;
+        let is_unavailable = self.attempts.repeats_status(&upstream.picked, status, method);
         let has_fallback = self.has_fallback_for(status);
         if !is_unavailable && !has_fallback {
             return None;
         }
 
-        let method = &exchange.request.method;
         let retry = AttemptError::from_status(status).permitted_retry(method, exchange.is_upload_replayable());
         if retry != RetryTarget::OtherNode {
             return None;
@@ -180,8 +182,9 @@ impl<'w> PendingRequest<'w> {
     fn pick_fallback_node(&self, context: &ConnectionContext<'_>, exchange: &Exchange) -> Option<PickedNode> {
         let fallback = self.target.fallback?;
         let fallback_target = UpstreamTarget::new(&fallback.pool);
-        let inputs = PickInputs::from_request(context, exchange, &fallback_target);
-        let pick_request = inputs.pick_request(&fallback_target);
+        let inputs = PickInputs::from_request(context, exchange, &fallback_target).with_work(&exchange.request);
+        let mut pick_request = inputs.pick_request(&fallback_target);
+        pick_request.ask = pick_request.ask.never_held();
         pick_now(context.worker, &pick_request, &AttemptedNodes::default()).ok()
     }
 

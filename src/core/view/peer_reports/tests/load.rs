@@ -14,7 +14,7 @@ fn the_load_of_a_peer_fades_after_its_last_sweep() {
             .collect(),
     };
     let elsewhere = |stage: &Stage, after: Duration| {
-        let has_load = stage.view.update_peer_load(stage.now + after);
+        let has_load = stage.view.update_peer_load(Duration::ZERO, stage.now + after);
         let counts = [0, 1].map(|at| stage.view.pools[0].nodes[at].live.in_flight_elsewhere());
         assert_eq!(
             counts.iter().sum::<u32>(),
@@ -85,7 +85,7 @@ fn consistent_hashing_avoids_a_node_that_other_peers_overload() {
         at: stage.now,
         in_flight,
     }]);
-    stage.view.update_peer_load(stage.now);
+    stage.view.update_peer_load(Duration::ZERO, stage.now);
     assert_ne!(pick(&stage), preferred);
     // If this peer has filled all other nodes, it still picks the overloaded node.
     let other_nodes = (0..4)
