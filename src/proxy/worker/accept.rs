@@ -234,7 +234,8 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: S
 
 /// Starts the task that reads the first bytes of a connection, and then serves it with the protocol of its listener.
 fn spawn_connection_task(mut guard: CountedConnection, mut arrival: Arrival) -> JoinHandle<()> {
-    // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
+    // Boxed here, because a future is moved several times on its way into a task, and this one has nearly 4 KiB.
+    // With one byte beyond that, the allocator would take 5 KiB for each connection.
     spawn_local(Box::pin(async move {
         let CountedConnection {
             worker,

@@ -57,8 +57,9 @@ pub(super) enum PoolOutcome {
     Reply(Reply),
     /// No node responded. The client gets this reply, unless the fallback pool takes over.
     Failed(AttemptError, StatusReply),
-    /// The response of a node was discarded. The request is sent to this node of the fallback pool instead.
-    FallBack(PickedNode),
+    /// The response of a node was discarded. The request is sent to this node of the fallback pool instead. It is boxed,
+    /// because the task of every connection has room for it three times.
+    FallBack(Box<PickedNode>),
 }
 
 /// The step after an attempt: the request ends at this pool, or goes on to another node.
@@ -69,14 +70,14 @@ type NextAttempt = ControlFlow<PoolOutcome, PickedNode>;
 pub(super) async fn forward_with_retries(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
-    first: Option<PickedNode>,
+    first: Option<Box<PickedNode>>,
 ) -> PoolOutcome {
     let inputs = PickInputs::from_request(&connection.context, &connection.exchange, target)
         .with_work(&connection.exchange.request);
     let mut request = PendingRequest::new(target, &inputs);
 
     let mut picked = match first {
-        Some(picked) => picked,
+        Some(picked) => *picked,
         None => match request.pick_node(connection).await {
             Some(Ok(picked)) => picked,
             Some(Err(error)) => return end_without_node(&mut connection.exchange, target, error),
@@ -289,7 +290,7 @@ fn end_with_response(
         }
         ResponseAction::FallBack(next) => {
             request.discard_response(connection, upstream);
-            PoolOutcome::FallBack(next)
+            PoolOutcome::FallBack(Box::new(next))
         }
     }
 }

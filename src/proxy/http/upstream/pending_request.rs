@@ -133,8 +133,9 @@ impl<'w> PendingRequest<'w> {
         exchange.routed.cookie = self.inputs.new_session_cookie(context.worker, picked, is_secure);
     }
 
-    /// Picks a node that may give a better response: in the same pool after a status of its `retry_on`, which takes a retry permit, or
-    /// else in the fallback pool. Returns `None` if there is no such node or the request may not be sent again.
+    /// Picks a node that may give a better response: in the same pool after a status of its `retry_on`, which takes a
+    /// retry permit, or else in the fallback pool. Returns `None` if there is no such node or the request may not be sent
+    /// again.
     fn find_better_node(
         &mut self,
         context: &ConnectionContext<'_>,
