@@ -2,11 +2,11 @@
 
 use cluster_tests::certificates::Authority;
 use cluster_tests::node::TestNode;
-use cluster_tests::peer::evenkeel;
+use cluster_tests::peer::{evenkeel, write_settings};
 use cluster_tests::raw::RawClient;
 use cluster_tests::wait::wait_until;
 
-use super::{apply, get, run, start, start_with};
+use super::{SETTINGS, apply, get, run, start, start_with};
 
 const POOLS: &str = r"
     [[pool]]
@@ -305,7 +305,6 @@ fn a_stored_second_way_is_a_problem_and_only_new_ones_are_refused() {
 
 #[test]
 fn the_search_finishes_for_a_thousand_sites() {
-    let peer = start("");
     let keys = ["pool = 'crm'", "path = [{ path = '/team', clients = ['10.0.0.0/8'] }]"];
     let sites: String = (0..1_000)
         .map(|number| site(&format!("s{number}.test"), &keys))
@@ -314,14 +313,15 @@ fn the_search_finishes_for_a_thousand_sites() {
     let for_all_hosts = route("gate", "not.header.name = 'x-cdn'", "refuse = 403")
         + &route("beta", "cookie.name = 'beta'", "pool = 'other'");
 
-    let error = apply(
-        &peer,
-        "--dry-run",
-        &format!("{POOLS}{for_all_hosts}{sites}{}", site("z.test", &keys[..1])),
-    )
-    .unwrap_err();
+    let open = site("z.test", &keys[..1]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = write_settings(folder.path(), &format!("{SETTINGS}{POOLS}{for_all_hosts}{sites}{open}"));
+
+    // `apply` has the same search, but waits only ten seconds. An unoptimized peer needs more beside other tests.
+    let output = evenkeel(&["check", file.to_str().unwrap()], &[]);
+    let text = output.out + &output.err;
     assert!(
-        error.contains("https://z.test/team") && !error.contains("too many"),
-        "{error}"
+        text.contains("https://z.test/team avoids") && !text.contains("too many"),
+        "{text}"
     );
 }
