@@ -35,6 +35,8 @@ const LASTING_UNIT: u32 = 256;
 
 /// Live counters of one node at this peer.
 #[derive(Debug, Default)]
+// All that each request uses comes first, so that the processor can load it ahead.
+#[repr(C)]
 pub struct NodeActivity {
     picking: CachePadded<PickCounters>,
     /// Its speed, failures and workers, as responses have shown them.

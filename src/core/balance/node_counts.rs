@@ -7,23 +7,29 @@ use std::time::{Duration, Instant};
 
 /// Totals of one node since the peer started.
 #[derive(Debug, Default)]
+// All that each request uses comes first, and fills two cache lines.
+#[repr(C)]
 pub struct NodeCounts {
     /// Requests sent and TCP connections relayed.
     pub requests: AtomicU64,
-    /// Requests that `round_robin` distributed since that strategy was last selected.
-    pub turns: AtomicU64,
-    /// Recommendations by `round_robin` among this node and those after it. They take turns apart from requests.
-    pub recommendations: AtomicU64,
     /// Responses by status class: `[0]` is 1xx, `[4]` is 5xx.
     pub answers: [AtomicU64; 5],
-    /// Responses with status 501: the node does not support the request, which is not a failure.
-    pub unsupported: AtomicU64,
+    /// Bytes of request bodies and relays from clients to the node.
+    pub bytes_sent: AtomicU64,
+    /// Bytes of response bodies and relays from the node to clients.
+    pub bytes_received: AtomicU64,
     /// Time of the last response head.
     pub(super) last_response: AtomicInstant,
     /// Time at which the node received the latest request to which it has responded.
     pub(super) latest_answered: AtomicInstant,
+    /// Requests that `round_robin` distributed since that strategy was last selected.
+    pub turns: AtomicU64,
     /// Number of further connections that are not kept, because idle ones may have blocked the node.
     pub(super) closes_left: AtomicU32,
+    /// Recommendations by `round_robin` among this node and those after it. They take turns apart from requests.
+    pub recommendations: AtomicU64,
+    /// Responses with status 501: the node does not support the request, which is not a failure.
+    pub unsupported: AtomicU64,
     /// Connections opened.
     pub connections: AtomicU64,
     /// Connections that could not be opened.
@@ -39,10 +45,6 @@ pub struct NodeCounts {
     pub taken_over: AtomicU64,
     /// Requests and connections closed because the drain deadline of the node had passed.
     pub drains_cut: AtomicU64,
-    /// Bytes of request bodies and relays from clients to the node.
-    pub bytes_sent: AtomicU64,
-    /// Bytes of response bodies and relays from the node to clients.
-    pub bytes_received: AtomicU64,
     /// Protocol errors in its responses that were already logged, one bit each.
     errors_logged: AtomicU64,
 }

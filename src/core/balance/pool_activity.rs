@@ -21,16 +21,20 @@ const SLOT_RELEASED: u64 = 1;
 
 /// Live counters of one pool at this peer.
 #[derive(Debug, Default)]
+// The first two fields share a cache line, and all that each request uses follows it.
+#[repr(C)]
 pub struct PoolActivity {
-    in_flight: CachePadded<InFlightCounts>,
+    in_flight: InFlightCounts,
+    /// Requests that wait for a slot because every node is full.
+    pub queue: RequestQueue,
     /// The usual times of its requests, and the signs of overload.
     pub pace: CachePadded<PoolPace>,
+    /// Histogram of the times to the response head.
+    pub times: CachePadded<ResponseTimeHistogram>,
     /// Retries in flight.
     retrying: AtomicU32,
     /// The failures that requests have shown; `None` if there are none.
     failures: ArcSwapOption<PoolFailures>,
-    /// Requests that wait for a slot because every node is full.
-    pub queue: RequestQueue,
     /// Connections that wait for a node that accepts writes.
     pub writers: RequestQueue,
     /// Requests that wait for the first node of a pool that is asleep.
@@ -60,8 +64,6 @@ pub struct PoolActivity {
     /// Requests and connections rejected because no node was usable, in total. They are no sign of load, and so no part
     /// of `turned_away`.
     pub without_node: AtomicU64,
-    /// Histogram of the times to the response head.
-    pub times: CachePadded<ResponseTimeHistogram>,
 }
 
 /// Requests and connections in flight at all nodes of a pool: those of this peer, and those of the other peers by their

@@ -14,10 +14,12 @@ pub type TimeCounts = [u64; BOUNDS_MS.len() + 1];
 
 /// Response times of a pool since the peer started. Workers add to it without waiting.
 #[derive(Debug, Default)]
+// The sum is on one cache line with the buckets of short times.
+#[repr(C)]
 pub struct ResponseTimeHistogram {
-    counts: [AtomicU64; BOUNDS_MS.len() + 1],
     /// Sum of all response times, in µs.
     sum_us: AtomicU64,
+    counts: [AtomicU64; BOUNDS_MS.len() + 1],
 }
 
 impl ResponseTimeHistogram {

@@ -25,7 +25,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
@@ -35,7 +35,11 @@ use crate::sys;
 
 /// The queue of a pool.
 #[derive(Debug, Default)]
-pub struct RequestQueue(Arc<SharedQueue>);
+pub struct RequestQueue {
+    shared: Arc<SharedQueue>,
+    /// True once a request has waited. Most pools never have one, and their requests then do not load `shared` from memory.
+    was_used: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct SharedQueue {
@@ -128,7 +132,7 @@ impl RequestQueue {
 
     /// Adds a request like [`Self::wait`]. `held_since`: its arrival, if a learned limit holds it back.
     pub fn join(&self, max: u32, held_since: Option<Instant>) -> Result<QueuePosition, QueueFullError> {
-        let mut state = self.0.lock();
+        let mut state = self.shared.lock();
         if state.waiting.len() >= usize::try_from(max).unwrap_or(usize::MAX) {
             return Err(QueueFullError);
         }
@@ -153,32 +157,33 @@ impl RequestQueue {
             state.give_turn(ticket, None);
         }
 
-        self.0.length.store(state.waiting.len(), Ordering::SeqCst);
+        self.was_used.store(true, Ordering::SeqCst);
+        self.shared.length.store(state.waiting.len(), Ordering::SeqCst);
         // Orders the new length before the caller's next look at the nodes. The counterpart is
         // `PoolActivity::release_slot`.
         fence(Ordering::SeqCst);
         Ok(QueuePosition {
-            queue: Arc::clone(&self.0),
+            queue: Arc::clone(&self.shared),
             ticket,
         })
     }
 
-    /// Gives a slot that was released at `node` to the first request without a turn that may use it. Costs one load if
+    /// Gives a slot that was released at `node` to the first request without a turn that may use it. Takes no lock if
     /// the queue is empty.
     pub fn wake_one_for(&self, node: &NodeActivity) {
-        if self.0.length.load(Ordering::SeqCst) == 0 {
+        if self.is_empty() {
             return;
         }
-        let waker = self.0.lock().offer_slot(ReleasedSlot::at(node));
+        let waker = self.shared.lock().offer_slot(ReleasedSlot::at(node));
         wake(waker);
     }
 
     /// Gives a turn to the first request without one, if a learned limit holds any back: a worker may be free now.
     pub fn wake_held(&self) {
-        if self.0.length.load(Ordering::SeqCst) == 0 {
+        if self.is_empty() {
             return;
         }
-        let mut state = self.0.lock();
+        let mut state = self.shared.lock();
         // A request that has a turn may be about to be held.
         let waker = (state.held > 0 || state.turns > 0).then(|| state.offer_slot(ReleasedSlot::Anywhere));
         drop(state);
@@ -187,7 +192,7 @@ impl RequestQueue {
 
     /// Returns the arrival of the first request that a learned limit holds back.
     pub fn held_since(&self) -> Option<Instant> {
-        let state = self.0.lock();
+        let state = self.shared.lock();
         let mut arrivals = state.waiting.values().filter_map(|waiter| waiter.held_since);
         (state.held > 0).then(|| arrivals.next()).flatten()
     }
@@ -197,7 +202,7 @@ impl RequestQueue {
         if self.is_empty() {
             return 0;
         }
-        let state = self.0.lock();
+        let state = self.shared.lock();
         state.waiting.len() - state.held
     }
 
@@ -209,7 +214,7 @@ impl RequestQueue {
             return;
         }
 
-        let mut state = self.0.lock();
+        let mut state = self.shared.lock();
         if state.turns > 0 {
             // Requests that are trying right now may have missed the change. Count the change as a released slot that
             // nobody has claimed, which makes them try again if they fail.
@@ -228,7 +233,11 @@ impl RequestQueue {
 
     /// Returns the number of queued requests.
     pub fn len(&self) -> usize {
-        self.0.length.load(Ordering::Relaxed)
+        if self.was_used.load(Ordering::SeqCst) {
+            self.shared.length.load(Ordering::SeqCst)
+        } else {
+            0
+        }
     }
 
     /// Returns true if no request waits. Otherwise a new request has to queue before it tries for a slot.
