@@ -312,6 +312,9 @@ fn update_tally(tally: &mut VoteTally, before: &[Arc<NodeView>], after: &[Arc<No
     }
 }
 
+/// Time after the first node of a pool within which another one has no slow start. First checks never end at the same
+/// moment, and each small change of a weight gives `round_robin` another order.
+const STARTED_TOGETHER: Duration = Duration::from_secs(1);
 /// Interval at which a node in slow start gets a new weight.
 const RAMP_STEP: Duration = Duration::from_secs(1);
 
@@ -474,24 +477,26 @@ impl PoolVariants<'_> {
 /// to rise again soon.
 fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> bool {
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
-    let mut find_highest_factor = |backup: bool| {
+    let mut find_earliest_start = |backup: bool| {
         let siblings = instances_in(nodes).filter(|node| node.settings().backup == backup);
-        siblings
-            .filter_map(|node| slow_start_factor(pool, node, now))
-            .fold(0.0, f64::max)
+        siblings.filter_map(|node| usable_since(node)).min()
     };
-    let highest_regular = find_highest_factor(false);
-    let highest_backup = find_highest_factor(true);
+    let earliest_regular = find_earliest_start(false);
+    let earliest_backup = find_earliest_start(true);
+    let factor_since = |start| weight::slow_start_factor(now.saturating_duration_since(start), pool.slow_start);
 
     let mut is_ramping = false;
     for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
-        let (factor, highest_factor) = match slow_start_factor(pool, node, now) {
-            Some(factor) if node.settings().backup => (factor, highest_backup),
-            Some(factor) => (factor, highest_regular),
-            None => (1.0, 1.0),
+        let earliest = if node.settings().backup {
+            earliest_backup
+        } else {
+            earliest_regular
         };
-        // A factor counts relative to the highest, so nodes that all start together get their full weight at once.
+        let (factor, highest_factor) = match usable_since(node).zip(earliest) {
+            Some((own, earliest)) if own >= earliest + STARTED_TOGETHER => (factor_since(own), factor_since(earliest)),
+            _ => (1.0, 1.0),
+        };
         is_ramping |= factor < highest_factor;
 
         let weight = weight::effective_weight(node.settings().weight, factor, highest_factor, degraded) * node.share;
@@ -502,9 +507,7 @@ fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> boo
     is_ramping
 }
 
-/// Returns the fraction of its weight that a node has reached in slow start; `None` if the node is not usable.
-fn slow_start_factor(pool: &Pool, node: &NodeView, now: Instant) -> Option<f64> {
-    let age = now.saturating_duration_since(node.usable_since?);
-    node.is_usable()
-        .then(|| weight::slow_start_factor(age, pool.slow_start))
+/// Returns the start of the slow start of a node; `None` if the node is not usable.
+fn usable_since(node: &NodeView) -> Option<Instant> {
+    node.usable_since.filter(|_since| node.is_usable())
 }

@@ -71,6 +71,19 @@ fn a_node_that_fails_fast_gets_only_its_reduced_share() {
 }
 
 #[test]
+fn nodes_whose_first_checks_end_a_moment_apart_have_no_slow_start() {
+    let started = sys::now();
+    let view = view_of(pool_with(Strategy::RoundRobin), &[("a*10", "U"), ("b*10", "?")]);
+    let up_after = |time| after(&view, observed(&id("b"), Some(Health::Up)), started + time);
+    let weights = |view: &View| [0, 1].map(|at| view.pools[0].nodes[at].effective_weight);
+
+    let together = up_after(Duration::from_millis(500));
+    assert_eq!(weights(&together), [10.0, 10.0]);
+    assert_eq!(together.due(), None);
+    assert_eq!(weights(&up_after(Duration::from_secs(60))), [10.0, 1.0]);
+}
+
+#[test]
 fn only_a_recovered_node_has_a_slow_start() {
     let started = sys::now();
     let view = view_of(pool_with(Strategy::RoundRobin), &[("a*10", "U"), ("b*10", "U")]);
