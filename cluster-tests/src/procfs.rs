@@ -114,11 +114,18 @@ pub fn wake_ups(pid: u32, thread: u32) -> u64 {
         .unwrap_or(0)
 }
 
+/// Returns the IDs of the threads with this name.
+pub fn threads_named(pid: u32, name: &str) -> Vec<u32> {
+    let is_named = |id| fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).is_ok_and(|comm| comm.trim() == name);
+    let ids = cpu_time_by_thread(pid).map(|(id, _)| id);
+    ids.filter(|id| is_named(*id)).collect()
+}
+
 /// Returns the CPU time of the threads with this name.
 pub fn cpu_time_of_threads(pid: u32, name: &str) -> Duration {
-    let is_named = |id| fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).is_ok_and(|comm| comm.trim() == name);
+    let named = threads_named(pid, name);
     cpu_time_by_thread(pid)
-        .filter(|(id, _)| is_named(*id))
+        .filter(|(id, _)| named.contains(id))
         .map(|(_, time)| time)
         .sum()
 }

@@ -10,6 +10,7 @@ use cluster_tests::load::{Load, LoadStatistics, Outcome, Plan, failures};
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::write_settings;
+use cluster_tests::procfs;
 use cluster_tests::raw::RawClient;
 use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
@@ -131,6 +132,12 @@ fn settings_for(nodes: &[TestNode]) -> Settings {
         .peer_line("announce = \"0s\"")
 }
 
+/// Returns the threads of this program that have the name of the worker of a task; none for other tasks.
+fn worker_threads(task: &str) -> Vec<u32> {
+    let threads_of = |number| procfs::threads_named(std::process::id(), &format!("worker-{number}"));
+    task.strip_prefix("proxy-").map(threads_of).unwrap_or_default()
+}
+
 /// Makes a node fail its health checks and then pass them again, and waits until traffic follows. This shows that
 /// health checks and routing work.
 fn expect_health_checks_work(node: &TestNode, load: &Load) {
@@ -180,11 +187,17 @@ fn timed_a_killed_task_is_restarted_while_traffic_continues() {
         let mut fastest = vec![Duration::MAX; tasks.len()];
         for round in 1..=ROUNDS {
             for (task, fastest) in tasks.iter().zip(&mut fastest) {
+                let old_threads = worker_threads(task);
                 let killed_at = sys::now();
                 peer.kill(task);
                 let took = peer.wait_for_restart(task, round);
                 *fastest = took.min(*fastest);
                 if task.starts_with("proxy-") {
+                    // On a busy machine, the old thread still closes its connections when its successor already works.
+                    wait_until("the end of the killed thread", || {
+                        let threads = worker_threads(task);
+                        old_threads.iter().any(|old| !threads.contains(old))
+                    });
                     worker_outages.push((killed_at, sys::now()));
                 }
                 report::line(&format!("{task} was killed and works again after {took:?}"));
@@ -208,7 +221,7 @@ fn timed_a_killed_task_is_restarted_while_traffic_continues() {
         let is_during_outage = |outcome: &Outcome| {
             worker_outages
                 .iter()
-                .any(|&(killed_at, restarted_at)| outcome.sent <= restarted_at && outcome.ended >= killed_at)
+                .any(|&(killed_at, replaced_at)| outcome.sent <= replaced_at && outcome.ended >= killed_at)
         };
         let unexpected: Vec<Outcome> = failed
             .into_iter()
